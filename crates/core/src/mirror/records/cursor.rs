@@ -19,13 +19,13 @@ use tracing::{debug, error, warn};
 use super::decisions::{OutOfRange, confirms_anchor, is_older, trim_offset};
 use super::page::decided_end;
 use super::{Digest, Observation, Page, digests};
+use crate::limits::Backoff;
 use crate::mirror::link::Link;
 use crate::mirror::source::{Fetched, Located, failed};
 use crate::partition::{Serving, append_mirrored, batch_at, propose_error, wait_until_readable};
 use crate::{Core, Error};
 
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(3);
+const BACKOFF: Backoff = Backoff::between(Duration::from_millis(100), Duration::from_secs(3));
 /// How long a source must deny a topic or an offset before the partition stops. A broker with
 /// stale metadata does the same for a moment.
 const DENIAL_GRACE: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ pub(super) struct Cursor {
     pub(super) served: Instant,
     /// Whether it fetches alone, to find the partition that has made a response too large.
     pub(super) is_alone: bool,
-    pause: Duration,
+    backoff: Backoff,
     suspect_since: Option<Instant>,
     seen: Observation,
 }
@@ -86,7 +86,7 @@ impl Cursor {
             due: Instant::now(),
             served: Instant::now(),
             is_alone: false,
-            pause: Duration::ZERO,
+            backoff: BACKOFF,
             suspect_since: None,
             seen,
         }
@@ -160,8 +160,7 @@ impl Cursor {
             debug!(group = %self.partition.group(), err = error.message, "cannot copy a mirror partition");
             // A throttled mirror must not spend its quota on the anchor.
             self.confirmed_by.take_if(|_| error.error_code() != Ok(ErrorCode::QuotaExceeded));
-            self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
-            self.due = Instant::now() + self.pause;
+            self.due = Instant::now() + self.backoff.next_delay();
             self.seen.set_problem(error.message);
         }
         self.core.mirrors.observations.locked().insert(self.partition.group(), self.seen.clone());
@@ -234,7 +233,7 @@ impl Cursor {
             self.served = Instant::now();
             self.append(link, end, page.batches, page.next).await?;
         }
-        self.pause = Duration::ZERO;
+        self.backoff = BACKOFF;
         self.seen.record(page.next, stable, source_end, arrived);
         if let Some(defect) = page.defect {
             return self.stop(link, defect).await;
