@@ -13,6 +13,7 @@ mod group_model;
 mod group_rules;
 mod group_scripts;
 mod kafka_topics;
+mod metadata_diffs;
 mod metadata_scripts;
 mod mirrors;
 mod model;

@@ -77,7 +77,7 @@ impl Registry<'_> {
     /// Like [`Registry::uses`], for a schema's GUID.
     pub fn uses_of_guid(&self, guid: u128) -> Response<'_, Vec<Version>> {
         Box::pin(self.read(move |tables| {
-            let found = tables.schemas().find(|(_, schema)| schema.guid == guid);
+            let found = tables.id_of(guid).and_then(|id| Some((id, tables.schema(id)?)));
             let missing = || Problem::SchemaNotFound.because("no schema has this GUID");
             self.uses_in(tables, found.ok_or_else(missing)?.0)
         }))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, Incarnation, LogPosition, NodeId, PartitionId, ProducerId,
     RaftGroupId, Timestamp, TopicId, TopicName,
@@ -11,6 +12,7 @@ use tidelog_types::{
 use super::config::resolve;
 use super::config_overrides::{Catalog, invalid_config};
 use super::queues::QUEUE_PROTECTION;
+use super::topic_table::TopicTable;
 use super::{
     AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
     ConfigOverrides, ConfigScope, Leader, LeaderReport, MirrorTables, Outcome, Partition,
@@ -31,7 +33,7 @@ pub struct Applied {
     pub changes: Vec<Change>,
 }
 
-/// The cluster's metadata, built by applying the metadata log.
+/// The cluster's metadata, built by applying the metadata log. A clone shares the large tables.
 ///
 /// Invariants:
 /// - Entries are applied exactly once, in index order.
@@ -51,8 +53,8 @@ pub struct Machine {
     /// When each broker id was last removed. An entry stays when the id is reused, so that the old
     /// broker's TLS certificates stay revoked.
     pub(super) removal_times: BTreeMap<BrokerId, Timestamp>,
-    pub(super) topics: BTreeMap<TopicId, Topic>,
-    pub(super) names: BTreeMap<TopicName, TopicId>,
+    pub(super) topics: TopicTable,
+    pub(super) names: OrdMap<TopicName, TopicId>,
     pub(super) configs: ConfigOverrides,
     pub(super) producer_id_next: i64,
     pub(super) security: Arc<SecurityTables>,
@@ -218,6 +220,14 @@ impl Machine {
     pub fn live_partitions(&self) -> impl Iterator<Item = (RaftGroupId, &Partition)> {
         let live = self.topics.values().filter(|topic| topic.state == TopicState::Live);
         live.flat_map(groups)
+    }
+
+    /// The partitions of a topic, with their Raft group ids. There are none unless it is live.
+    pub fn live_partitions_of(
+        &self,
+        id: TopicId,
+    ) -> impl Iterator<Item = (RaftGroupId, &Partition)> {
+        self.topic(id).filter(|topic| topic.state == TopicState::Live).into_iter().flat_map(groups)
     }
 
     /// Whether the node should host a replica of the partition. It should if any of these holds:
@@ -437,34 +447,40 @@ impl Machine {
         changes: &mut Vec<Change>,
     ) -> Outcome {
         let topics: BTreeSet<_> = topics.iter().copied().collect();
-        let accepted =
-            self.forget_deleted(|n, topic| n == node && topics.contains(&topic), changes);
-        Outcome::Reported { accepted }
+        let accepted = topics
+            .into_iter()
+            .filter(|id| self.stop_waiting(*id, |waited| waited == node, changes));
+        Outcome::Reported { accepted: accepted.count() as u32 }
     }
 
-    /// Updates the deleted topics that are waiting for nodes to delete their replicas. A topic
-    /// stops waiting for each node for which `gone(node, topic)` is true, and is dropped from the
-    /// metadata once it waits for no node. Returns the number of topics that changed.
+    /// Makes all deleted topics stop waiting for the nodes that are gone.
     pub(super) fn forget_deleted(
         &mut self,
-        gone: impl Fn(NodeId, TopicId) -> bool,
+        is_gone: impl Fn(NodeId) -> bool,
         changes: &mut Vec<Change>,
-    ) -> u32 {
-        let mut accepted = 0;
-        self.topics.retain(|id, topic| {
-            let before = topic.deleting_on.len();
-            topic.deleting_on.retain(|node| !gone(*node, *id));
-            if topic.deleting_on.len() == before {
-                return true;
-            }
-            accepted += 1;
-            let keep = !topic.deleting_on.is_empty();
-            if !keep {
-                changes.push(Change::TopicGone(*id));
-            }
-            keep
-        });
-        accepted
+    ) {
+        for id in self.topics.ids_where(|topic| !topic.deleting_on.is_empty()) {
+            self.stop_waiting(id, &is_gone, changes);
+        }
+    }
+
+    /// Makes a deleted topic stop waiting for some nodes to delete their replicas, and drops it once
+    /// it waits for none. Returns whether the topic changed.
+    fn stop_waiting(
+        &mut self,
+        id: TopicId,
+        is_done: impl Fn(NodeId) -> bool,
+        changes: &mut Vec<Change>,
+    ) -> bool {
+        let Some(topic) = self.topics.get_mut(&id) else { return false };
+        let before = topic.deleting_on.len();
+        topic.deleting_on.retain(|node| !is_done(*node));
+        let has_changed = topic.deleting_on.len() < before;
+        if has_changed && topic.deleting_on.is_empty() {
+            self.topics.remove(&id);
+            changes.push(Change::TopicGone(id));
+        }
+        has_changed
     }
 
     fn allocate_producer_ids(&mut self) -> Reply {

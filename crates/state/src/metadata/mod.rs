@@ -58,6 +58,7 @@ mod config_key;
 mod config_overrides;
 mod config_rule;
 mod config_spec;
+mod diff;
 mod event_config;
 mod features;
 mod leaders;
@@ -76,6 +77,7 @@ mod snapshot;
 mod software;
 mod tiering;
 mod topic;
+mod topic_table;
 mod topics;
 
 pub use broker::{

@@ -123,9 +123,14 @@ impl Machine {
     /// Stops waiting for nodes that no longer exist to delete their replicas of moved partitions,
     /// because they will never report the deletion. `is_gone` identifies those nodes.
     pub(super) fn forget_left(&mut self, is_gone: impl Fn(NodeId) -> bool) {
-        let partitions = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
-        for partition in partitions {
-            partition.leaving.retain(|leaving| !is_gone(leaving.node));
+        for id in self.topics.ids_where(|topic| {
+            topic.partitions.iter().any(|partition| !partition.leaving.is_empty())
+        }) {
+            for partition in
+                &mut self.topics.get_mut(&id).expect("the topic was just found").partitions
+            {
+                partition.leaving.retain(|leaving| !is_gone(leaving.node));
+            }
         }
     }
 

@@ -151,10 +151,7 @@ impl Machine {
         // The broker's old disk is gone, and with it any replicas that it still had to delete. Stop
         // waiting for it to report those deletions.
         self.forget_left(|node| node.broker == id && node.incarnation != incarnation);
-        self.forget_deleted(
-            |node, _| node.broker == id && node.incarnation != incarnation,
-            changes,
-        );
+        self.forget_deleted(|node| node.broker == id && node.incarnation != incarnation, changes);
         Ok(Outcome::Incarnation { incarnation })
     }
 
@@ -253,7 +250,7 @@ impl Machine {
         changes.push(Change::Broker(id));
         // The removed broker will never report its deletions, so stop waiting for them.
         self.forget_left(|node| node.broker == id);
-        self.forget_deleted(|node, _| node.broker == id, changes);
+        self.forget_deleted(|node| node.broker == id, changes);
         Ok(Outcome::BrokerRemoved)
     }
 }

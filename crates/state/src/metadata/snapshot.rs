@@ -229,7 +229,8 @@ fn decode_without_mirrors(bytes: &[u8]) -> Result<Machine, DecodeError> {
     reader.finish()?;
 
     let live = topics.values().filter(|topic| topic.state == TopicState::Live);
-    let names: BTreeMap<_, _> = live.clone().map(|topic| (topic.name.clone(), topic.id)).collect();
+    let names: imbl::OrdMap<TopicName, TopicId> =
+        live.clone().map(|topic| (topic.name.clone(), topic.id)).collect();
     if names.len() != live.count() {
         return Err(malformed);
     }
@@ -240,7 +241,7 @@ fn decode_without_mirrors(bytes: &[u8]) -> Result<Machine, DecodeError> {
         brokers,
         removed,
         removal_times,
-        topics,
+        topics: topics.into_values().collect(),
         names,
         configs,
         producer_id_next,

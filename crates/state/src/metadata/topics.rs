@@ -77,8 +77,7 @@ impl Machine {
         let (state, deleting_on) = (TopicState::Live, Vec::new());
         let topic = Topic { id, name, state, created, configs, partitions, deleting_on };
         let outcome = creation_outcome(&topic);
-        let replaced = self.topics.insert(id, topic);
-        assert!(replaced.is_none(), "a new topic has an unused id");
+        self.topics.insert(topic);
         changes.push(Change::TopicCreated(id));
         outcome
     }
@@ -131,10 +130,9 @@ impl Machine {
         new: Vec<Partition>,
         changes: &mut Vec<Change>,
     ) -> Outcome {
-        let partitions = &mut self.topics.get_mut(&id).expect("the topic exists").partitions;
-        let first = partitions.len() as u32;
-        partitions.extend(new);
-        let total = partitions.len() as u32;
+        let first = self.topics[&id].partitions.len() as u32;
+        let total = first + new.len() as u32;
+        self.topics.add_partitions(id, new);
         let group = |number| Change::Partition(RaftGroupId::new(id, PartitionId(number)));
         changes.extend((first..total).map(group));
         Outcome::PartitionsAdded { partitions: total }
@@ -229,7 +227,7 @@ impl Machine {
     }
 
     pub(super) fn check_cluster_limit(&self, partitions: u32) -> Result<(), Rejection> {
-        let present: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
+        let present = self.topics.partitions();
         let available = PARTITIONS_MAX.saturating_sub(present);
         if partitions as usize > available {
             let message = format!(

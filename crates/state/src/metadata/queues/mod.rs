@@ -11,6 +11,7 @@ mod protection;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use imbl::{OrdMap, OrdSet};
 use tidelog_types::{GroupName, TopicId};
 
 pub use self::change::{NewQueueTopic, QueueChange};
@@ -18,6 +19,7 @@ pub use self::exchange::{
     Binding, Destination, Exchange, ExchangeKind, HeaderMatch, Hop, RoutedHeader,
 };
 pub(super) use self::protection::QUEUE_PROTECTION;
+use super::diff::differing;
 use crate::queue::{QualifiedName, Queue, QueueId, SHARE_NAMESPACE_PREFIX};
 
 /// The most queues in a cluster.
@@ -36,9 +38,9 @@ pub const BINDINGS_MAX: usize = 100_000;
 /// - The topic of each queue is live, and the destination of each binding exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueTables {
-    queues: BTreeMap<QueueId, Arc<Queue>>,
-    names: BTreeMap<QualifiedName, QueueId>,
-    topics: BTreeSet<(TopicId, QueueId)>,
+    queues: OrdMap<QueueId, Arc<Queue>>,
+    names: OrdMap<QualifiedName, QueueId>,
+    topics: OrdSet<(TopicId, QueueId)>,
     exchanges: BTreeMap<QualifiedName, Arc<Exchange>>,
     share_groups: BTreeMap<GroupName, BTreeMap<String, String>>,
     /// The protected topics that have outlived a queue, which may have finished their records.
@@ -113,6 +115,13 @@ impl QueueTables {
     /// The Kafka share groups that have configs, sorted by name.
     pub fn configured_share_groups(&self) -> impl Iterator<Item = &GroupName> {
         self.share_groups.keys()
+    }
+
+    pub(super) fn topics_changed_since<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = TopicId> + 'a {
+        differing(&before.queues, &self.queues).map(|queue| queue.topic)
     }
 
     fn insert(&mut self, queue: Queue) {

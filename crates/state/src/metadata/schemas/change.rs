@@ -123,13 +123,14 @@ impl SchemaTables {
 
     /// Returns the schema's id, and adds the schema unless it has one.
     fn store(&mut self, new: &StoredSchema, id: Option<SchemaId>) -> Result<SchemaId, Rejection> {
-        let equivalent = || self.schemas().find(|(_, it)| it.guid == new.guid).map(|(id, _)| id);
-        let id = id.or_else(equivalent).unwrap_or(SchemaId(self.last_id + 1));
+        let id = id.or_else(|| self.id_of(new.guid)).unwrap_or(SchemaId(self.last_id + 1));
         if !is_valid_number(id.0) {
             return Err(at_limit(format!("{SCHEMA_NUMBER_MAX} schema ids")));
         }
-        if self.schemas.entry(id).or_insert_with(|| Arc::new(new.clone())).guid != new.guid {
-            return Err(taken(format!("a different schema already has the id {id}")));
+        match self.schema(id) {
+            None => self.insert_schema(id, Arc::new(new.clone())),
+            Some(known) if known.guid == new.guid => {}
+            Some(_) => return Err(taken(format!("a different schema already has the id {id}"))),
         }
         self.last_id = self.last_id.max(id.0);
         Ok(id)
@@ -156,7 +157,7 @@ impl SchemaTables {
                 entry.versions.remove(number);
                 self.uses.remove(&(id, name, *number));
                 if self.uses(id).next().is_none() {
-                    self.schemas.remove(&id);
+                    self.remove_schema(id);
                 }
             }
         }

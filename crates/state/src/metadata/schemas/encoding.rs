@@ -109,12 +109,14 @@ impl SchemaTables {
         let subjects = reader.ascending_by_key(|reader| {
             Ok((Arc::<str>::from(reader.text()?), Arc::new(read_subject(reader)?)))
         })?;
-        let mut uses = BTreeSet::new();
-        for (name, subject) in &subjects {
-            let versions = subject.versions.iter();
-            uses.extend(versions.map(|(number, it)| (it.id, Arc::clone(name), *number)));
+        let mut tables = Self { defaults, last_id, revision, ..Self::default() };
+        schemas.into_iter().for_each(|(id, schema)| tables.insert_schema(id, schema));
+        for (name, subject) in subjects {
+            for (number, version) in &subject.versions {
+                tables.uses.insert((version.id, Arc::clone(&name), *number));
+            }
+            tables.subjects.insert(name, subject);
         }
-        let tables = Self { schemas, subjects, uses, defaults, last_id, revision };
         if tables.is_consistent() { Ok(tables) } else { Err(reader.malformed()) }
     }
 

@@ -8,10 +8,11 @@
 mod change;
 mod encoding;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::{OrdMap, OrdSet};
 use tidelog_types::schema::{Compatibility, RegistryMode, SchemaFormat, SchemaId};
 
 pub use self::change::{SchemaChange, Setting};
@@ -129,13 +130,16 @@ impl Subject {
 ///
 /// Invariants:
 /// - `schemas` has exactly the schemas of all versions, and `uses` indexes those versions.
+/// - `by_guid` indexes `schemas`, and `schema_bytes` is the sum of their sizes.
 /// - Each reference names a version that exists.
 /// - `last_id` never decreases, and no schema has a higher id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SchemaTables {
-    schemas: BTreeMap<SchemaId, Arc<StoredSchema>>,
-    subjects: BTreeMap<Arc<str>, Arc<Subject>>,
-    uses: BTreeSet<(SchemaId, Arc<str>, u32)>,
+    schemas: OrdMap<SchemaId, Arc<StoredSchema>>,
+    subjects: OrdMap<Arc<str>, Arc<Subject>>,
+    uses: OrdSet<(SchemaId, Arc<str>, u32)>,
+    by_guid: OrdSet<(u128, SchemaId)>,
+    schema_bytes: usize,
     defaults: SubjectSettings,
     last_id: u32,
     /// The number of changes so far.
@@ -155,6 +159,15 @@ impl SchemaTables {
         self.schemas.get(&id)
     }
 
+    /// The lowest id of a schema with this GUID.
+    #[must_use]
+    pub fn id_of(&self, guid: u128) -> Option<SchemaId> {
+        self.by_guid
+            .range((guid, SchemaId(0))..=(guid, SchemaId(u32::MAX)))
+            .next()
+            .map(|(_, id)| *id)
+    }
+
     /// All schemas, by id.
     pub fn schemas(&self) -> impl Iterator<Item = (SchemaId, &Arc<StoredSchema>)> {
         self.schemas.iter().map(|(id, schema)| (*id, schema))
@@ -168,7 +181,7 @@ impl SchemaTables {
 
     /// The subjects whose names sort after `after`.
     pub fn subjects_after(&self, after: &str) -> impl Iterator<Item = (&str, &Subject)> + use<'_> {
-        let subjects = self.subjects.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        let subjects = self.subjects.range::<_, str>((Bound::Excluded(after), Bound::Unbounded));
         subjects.map(|(name, subject)| (&**name, &**subject))
     }
 
@@ -214,7 +227,20 @@ impl SchemaTables {
     }
 
     fn bytes(&self) -> usize {
-        self.uses.len() * ENTRY_BYTES + self.schemas.values().map(|it| it.bytes()).sum::<usize>()
+        self.uses.len() * ENTRY_BYTES + self.schema_bytes
+    }
+
+    fn insert_schema(&mut self, id: SchemaId, schema: Arc<StoredSchema>) {
+        self.schema_bytes += schema.bytes();
+        self.by_guid.insert((schema.guid, id));
+        let replaced = self.schemas.insert(id, schema);
+        assert!(replaced.is_none(), "a new schema has an unused id");
+    }
+
+    fn remove_schema(&mut self, id: SchemaId) {
+        let Some(schema) = self.schemas.remove(&id) else { return };
+        self.schema_bytes -= schema.bytes();
+        self.by_guid.remove(&(schema.guid, id));
     }
 
     /// Leaves the next `count` ids unused.
