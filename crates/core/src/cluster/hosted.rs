@@ -1,7 +1,7 @@
 //! The replicas that this broker hosts.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, RwLock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, RwLock};
 
 use tidelog_raft::{
     Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role,
@@ -9,8 +9,8 @@ use tidelog_raft::{
 };
 use tidelog_state::metadata::ContentRules;
 use tidelog_types::partitioner::KeyPlacement;
-use tidelog_types::sync::RwLockExt;
-use tidelog_types::{NodeId, RaftGroupId, Term, TopicName};
+use tidelog_types::sync::{MutexExt, RwLockExt};
+use tidelog_types::{NodeId, PartitionId, RaftGroupId, Term, TopicId, TopicName};
 use tokio::sync::watch;
 
 use crate::config::LimitsConfig;
@@ -185,6 +185,7 @@ impl Replica {
 pub(crate) struct Hosted {
     replicas: RwLock<BTreeMap<RaftGroupId, Arc<Replica>>>,
     additions: watch::Sender<()>,
+    added: Mutex<BTreeSet<RaftGroupId>>,
 }
 
 impl Hosted {
@@ -193,14 +194,27 @@ impl Hosted {
     }
 
     pub(crate) fn put(&self, replica: Arc<Replica>) {
-        let mut map = self.replicas.write_locked();
-        map.insert(replica.group, replica);
+        let group = replica.group;
+        self.replicas.write_locked().insert(group, replica);
+        self.added.locked().insert(group);
         self.additions.send_replace(());
     }
 
     /// Returns a receiver that is notified whenever a replica is added.
     pub(crate) fn additions(&self) -> watch::Receiver<()> {
         self.additions.subscribe()
+    }
+
+    /// The replicas that were added since the last call. Only the task that reports leaders calls it.
+    pub(crate) fn take_added(&self) -> Vec<Arc<Replica>> {
+        let added = std::mem::take(&mut *self.added.locked());
+        added.into_iter().filter_map(|group| self.find(group)).collect()
+    }
+
+    pub(crate) fn of_topic(&self, topic: TopicId) -> Vec<Arc<Replica>> {
+        let groups = RaftGroupId::new(topic, PartitionId(0))
+            ..=RaftGroupId::new(topic, PartitionId(u32::MAX));
+        self.replicas.read_locked().range(groups).map(|(_, replica)| Arc::clone(replica)).collect()
     }
 
     pub(crate) fn remove(&self, group: RaftGroupId) {

@@ -57,6 +57,8 @@ use crate::tasks::Mailboxes;
 #[derive(Debug, Default)]
 pub(crate) struct QueueRuntime {
     dispatchers: Mailboxes<RaftGroupId, leader::Job>,
+    /// Wakes the dispatchers of a topic when its metadata changes.
+    topic_changes: tidelog_raft::Signals<tidelog_types::TopicId>,
     publishers: Mailboxes<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
     /// The connections that may own exclusive queues.
     owners: Mutex<BTreeSet<u64>>,

@@ -3,12 +3,13 @@
 //! broker is unhealthy, for example because its disk is nearly full.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Leadership, RaftStatus, Role};
 use tidelog_state::metadata::{Command, LeaderReport};
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -19,8 +20,8 @@ use crate::cluster::hosted::Replica;
 use crate::core::Core;
 
 /// How long the broker at first waits to collect new leaderships into one report to the controller.
-/// Many Raft groups often elect leaders at once, and each report makes every broker scan all its
-/// replicas. The delay doubles while elections continue.
+/// Many Raft groups often elect leaders at once, and each report is a write on every
+/// broker. The delay doubles while elections continue.
 const BATCH_DELAY_MIN: Duration = Duration::from_millis(5);
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(320);
 
@@ -30,9 +31,6 @@ const QUIET_PERIOD: Duration = Duration::from_millis(40);
 
 /// How soon after reporting its leaderships the broker checks that the metadata lists them.
 const RECHECK_DELAY: Duration = Duration::from_secs(1);
-
-/// How often all replicas are checked, in case a notification was missed.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The most leaderships that one command reports to the controller.
 const REPORTS_MAX: usize = 1_000;
@@ -62,27 +60,31 @@ const CONCURRENT_TRANSFERS_MAX: usize = 32;
 /// The most log entries by which a follower may lag and still be given the leadership.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
+/// The Raft groups whose leadership has changed, until the metadata agrees with the local replica.
+type Unchecked = Mutex<BTreeSet<RaftGroupId>>;
+
 /// Reports to the controller each partition that this broker becomes the leader of, until the
 /// broker stops.
 pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
     let (changed, mut changes) = mpsc::channel(1);
-    let mut watched: BTreeMap<RaftGroupId, tokio::task::JoinHandle<()>> = BTreeMap::new();
+    let unchecked = Arc::<Unchecked>::default();
     let (mut additions, mut batch_delay) = (cluster.hosted.additions(), BATCH_DELAY_MIN);
     loop {
-        watch_new(&core, &cluster, &mut watched, &changed);
-        let reports = pending_reports(&cluster);
-        let pause = if reports.is_empty() { POLL_INTERVAL } else { RECHECK_DELAY };
-        if !reports.is_empty() {
+        for replica in cluster.hosted.take_added() {
+            watch_leadership(&core, &replica, &unchecked, &changed);
+        }
+        let reports = pending_reports(&cluster, &unchecked);
+        let has_reports = !reports.is_empty();
+        if has_reports {
             send(&cluster, reports).await;
         }
         let scanned_at = Instant::now();
-        // The channels never close, because their senders outlive this loop. Any event triggers a
-        // full scan.
+        // The channels never close, because their senders outlive this loop.
         tokio::select! {
             biased;
             _ = changes.recv() => {}
             _ = additions.changed() => {}
-            () = sleep(pause) => {}
+            () = sleep(RECHECK_DELAY), if has_reports => {}
         }
         batch_delay = if scanned_at.elapsed() < batch_delay {
             (batch_delay * 2).min(BATCH_DELAY_MAX)
@@ -106,33 +108,30 @@ async fn wait_until_quiet(changes: &mut mpsc::Receiver<()>, additions: &mut watc
     }
 }
 
-/// Spawns a task for each new replica that counts its leadership changes and signals `notify`.
-fn watch_new(
+/// Spawns a task that counts a replica's leadership changes, and signals `notify` after each.
+fn watch_leadership(
     core: &Arc<Core>,
-    cluster: &Cluster,
-    watched: &mut BTreeMap<RaftGroupId, tokio::task::JoinHandle<()>>,
+    replica: &Replica,
+    unchecked: &Arc<Unchecked>,
     notify: &mpsc::Sender<()>,
 ) {
-    watched.retain(|_, task| !task.is_finished());
-    for replica in cluster.hosted.all() {
-        let Some(mut leadership) = replica.leadership_changes() else { continue };
-        watched.entry(replica.group).or_insert_with(|| {
-            let (core, notify) = (Arc::clone(core), notify.clone());
-            tokio::spawn(async move {
-                let mut before = Leadership::default();
-                loop {
-                    let now = *leadership.borrow_and_update();
-                    count(&core, before, now);
-                    before = now;
-                    // A full channel means that a notification is already pending.
-                    let _ = notify.try_send(());
-                    if leadership.changed().await.is_err() {
-                        return;
-                    }
-                }
-            })
-        });
-    }
+    let Some(mut leadership) = replica.leadership_changes() else { return };
+    let group = replica.group;
+    let (core, unchecked, notify) = (Arc::clone(core), Arc::clone(unchecked), notify.clone());
+    tokio::spawn(async move {
+        let mut before = Leadership::default();
+        loop {
+            let now = *leadership.borrow_and_update();
+            count(&core, before, now);
+            before = now;
+            unchecked.locked().insert(group);
+            // A full channel means that a notification is already pending.
+            let _ = notify.try_send(());
+            if leadership.changed().await.is_err() {
+                return;
+            }
+        }
+    });
 }
 
 /// Updates the leadership metrics. Changes in quick succession may be counted as one.
@@ -146,7 +145,7 @@ fn count(core: &Core, before: Leadership, now: Leadership) {
 }
 
 /// The leaderships of this broker that are not recorded in the metadata yet.
-fn pending_reports(cluster: &Cluster) -> Vec<LeaderReport> {
+fn pending_reports(cluster: &Cluster, unchecked: &Unchecked) -> Vec<LeaderReport> {
     let machine = cluster.machine();
     let report = |replica: Arc<Replica>| {
         let now = replica.leadership()?;
@@ -156,7 +155,12 @@ fn pending_reports(cluster: &Cluster) -> Vec<LeaderReport> {
         let leads = now.role == Role::Leader && now.ready;
         (leads && is_newer).then_some(LeaderReport { group, term, leader: cluster.me })
     };
-    cluster.hosted.all().into_iter().filter_map(report).take(REPORTS_MAX).collect()
+    let groups = std::mem::take(&mut *unchecked.locked());
+    let mut reports =
+        Vec::from_iter(groups.into_iter().filter_map(|group| report(cluster.hosted.find(group)?)));
+    unchecked.locked().extend(reports.iter().map(|report| report.group));
+    reports.truncate(REPORTS_MAX);
+    reports
 }
 
 async fn send(cluster: &Cluster, reports: Vec<LeaderReport>) {

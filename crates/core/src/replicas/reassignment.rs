@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
 use tidelog_state::metadata::{Command, Machine, MembersReport, Partition};
-use tidelog_types::{NodeId, Term};
+use tidelog_types::{NodeId, Term, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -43,15 +43,24 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn follow(cluster: Arc<Cluster>) {
     let mut changes = cluster.machine_changes();
     let mut pause = STEP_PAUSE;
+    let mut seen = Arc::<Machine>::default();
+    let mut moving = BTreeSet::new();
     loop {
-        changes.borrow_and_update();
-        let due = due(&cluster);
+        let machine = Arc::clone(&changes.borrow_and_update());
+        moving.extend(machine.changed_topics(&seen));
+        moving.retain(|topic| {
+            !machine
+                .live_partitions_of(*topic)
+                .all(|(_, partition)| is_settled(&machine, partition))
+        });
+        seen = machine;
+        let due = due(&cluster, &moving);
         if due.is_empty() {
             let changed = match timeout(POLL_INTERVAL, changes.changed()).await {
                 Ok(changed) => changed,
                 // No partition is moving, so there is no need to poll for new leaderships. Sleep
                 // until the metadata changes.
-                Err(_) if is_all_settled(&cluster.machine()) => changes.changed().await,
+                Err(_) if moving.is_empty() => changes.changed().await,
                 Err(_) => Ok(()),
             };
             // The metadata replica has stopped, so no more reassignments will arrive.
@@ -72,7 +81,7 @@ struct PendingMove {
     term: Term,
 }
 
-fn due(cluster: &Cluster) -> Vec<PendingMove> {
+fn due(cluster: &Cluster, moving: &BTreeSet<TopicId>) -> Vec<PendingMove> {
     let machine = cluster.machine();
     let due = |replica: Arc<Replica>| {
         let partition = machine.partition(replica.group)?;
@@ -82,11 +91,7 @@ fn due(cluster: &Cluster) -> Vec<PendingMove> {
         let now = replica.leadership().filter(|now| now.role == Role::Leader && now.ready)?;
         Some(PendingMove { replica, term: now.term })
     };
-    cluster.hosted.all().into_iter().filter_map(due).collect()
-}
-
-fn is_all_settled(machine: &Machine) -> bool {
-    machine.live_partitions().all(|(_, partition)| is_settled(machine, partition))
+    moving.iter().flat_map(|topic| cluster.hosted.of_topic(*topic)).filter_map(due).collect()
 }
 
 /// Whether the partition has no move in progress: the voters that its leader reported match its

@@ -57,24 +57,45 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     let mut changes = cluster.machine_changes();
     let mut is_fresh = false;
+    let mut seen = Arc::<Machine>::default();
+    // The topics whose replicas may not match `seen`.
+    let mut topics = BTreeSet::new();
     loop {
-        let mut machine = Arc::clone(&changes.borrow_and_update());
-        if !is_fresh && needs_fresh_metadata(&cluster, &machine) {
-            let refreshed = cluster.refresh().await;
-            is_fresh = refreshed.is_ok();
-            machine = cluster.machine();
+        let machine = Arc::clone(&changes.borrow_and_update());
+        topics.extend(machine.changed_topics(&seen));
+        seen = machine;
+        let scope = Scope { machine: &seen, topics: &topics };
+        if !is_fresh && needs_fresh_metadata(&cluster, scope) && cluster.refresh().await.is_ok() {
+            is_fresh = true;
+            forget_gone_topics(&cluster, &cluster.machine());
+            continue;
         }
         // Give the logger the topic names first, so that even the first log line about a new
         // replica shows its topic's name.
-        log_names::publish(&machine);
-        if !reconcile(&cluster, &config, &machine, is_fresh).await {
-            sleep(RETRY_DELAY).await;
-            continue;
+        log_names::publish(&seen);
+        let is_done = reconcile(&cluster, &config, scope, is_fresh).await;
+        if is_done {
+            topics.clear();
         }
         tokio::select! {
-            changed = changes.changed() => if changed.is_err() { return },
-            () = cluster.reopen.notified() => {}
+            biased;
+            () = cluster.reopen.notified() => topics.extend(seen.topics().map(|topic| topic.id)),
+            changed = changes.changed(), if is_done => if changed.is_err() { return },
+            () = sleep(RETRY_DELAY), if !is_done => {}
         }
+    }
+}
+
+/// The topics that one pass visits.
+#[derive(Clone, Copy)]
+struct Scope<'a> {
+    machine: &'a Machine,
+    topics: &'a BTreeSet<TopicId>,
+}
+
+impl<'a> Scope<'a> {
+    fn live_partitions(self) -> impl Iterator<Item = (RaftGroupId, &'a Partition)> {
+        self.topics.iter().flat_map(move |topic| self.machine.live_partitions_of(*topic))
     }
 }
 
@@ -93,20 +114,18 @@ struct Wanted {
 async fn reconcile(
     cluster: &Arc<Cluster>,
     config: &Config,
-    machine: &Machine,
+    scope: Scope<'_>,
     is_fresh: bool,
 ) -> bool {
-    let mut wanted = wanted(cluster, machine);
+    let mut wanted = wanted(cluster, scope);
     let left = if is_fresh {
-        // Drop the Raft node's remaining state for topics that are no longer in the metadata. This
-        // is safe: a topic stays there until its last replica is deleted, and its id is never
-        // reused.
-        let is_gone = |group: RaftGroupId| machine.topic(group.topic).is_none();
-        cluster.node.forget(|group| group != RaftGroupId::METADATA && is_gone(group));
-        leave(cluster, released(cluster, machine)).await
+        if scope.topics.iter().any(|topic| scope.machine.topic(*topic).is_none()) {
+            forget_gone_topics(cluster, scope.machine);
+        }
+        leave(cluster, released(cluster, scope)).await
     } else {
         wanted.retain(|wanted| cluster.node.holds(wanted.group));
-        !needs_fresh_metadata(cluster, machine)
+        !needs_fresh_metadata(cluster, scope)
     };
     wanted.retain(|wanted| !reconfigure(cluster, wanted));
     let opened = stream::iter(followers_first(wanted))
@@ -114,17 +133,25 @@ async fn reconcile(
         .buffer_unordered(CONCURRENT_OPENS_MAX)
         .fold(true, |all, one| async move { all && one });
     let opened = opened.await;
-    let deleted = delete(cluster, machine).await;
+    let deleted = delete(cluster, scope).await;
     opened && deleted && left
+}
+
+/// Drops the Raft node's remaining state for topics that are no longer in fresh metadata. This is
+/// safe: a topic stays there until its last replica is deleted, and its id is never reused.
+fn forget_gone_topics(cluster: &Cluster, machine: &Machine) {
+    cluster
+        .node
+        .forget(|group| group != RaftGroupId::METADATA && machine.topic(group.topic).is_none());
 }
 
 /// Whether a replica must be created, or one that has moved to another broker must be deleted. Both
 /// require up-to-date metadata.
-fn needs_fresh_metadata(cluster: &Cluster, machine: &Machine) -> bool {
+fn needs_fresh_metadata(cluster: &Cluster, scope: Scope<'_>) -> bool {
     let me = cluster.me;
-    machine.live_partitions().any(|(group, partition)| {
+    scope.live_partitions().any(|(group, partition)| {
         partition.has_released(me)
-            || machine.belongs_on(me, partition) && !cluster.node.holds(group)
+            || scope.machine.belongs_on(me, partition) && !cluster.node.holds(group)
     })
 }
 
@@ -186,11 +213,12 @@ impl Configs for LatestConfigs {
     }
 }
 
-fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
+fn wanted(cluster: &Cluster, scope: Scope<'_>) -> Vec<Wanted> {
+    let machine = scope.machine;
     let mut all = Vec::new();
     let belongs =
         |(_, partition): &(RaftGroupId, &Partition)| machine.belongs_on(cluster.me, partition);
-    for (group, partition) in machine.live_partitions().filter(belongs) {
+    for (group, partition) in scope.live_partitions().filter(belongs) {
         let topic = machine.topic(group.topic).expect("a live partition is of a known topic");
         let config = machine.topic_config(group.topic).expect("a known topic has a config");
         let timestamps = machine.timestamp_policy(group.topic).expect("a known topic has a config");
@@ -286,13 +314,13 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
 
 /// The partitions that have moved off this broker and no longer need its replica, each with the log
 /// index of the Raft membership that removed the replica.
-fn released(cluster: &Cluster, machine: &Machine) -> Vec<(RaftGroupId, LogIndex)> {
+fn released(cluster: &Cluster, scope: Scope<'_>) -> Vec<(RaftGroupId, LogIndex)> {
     let has_released = |(_, partition): &(RaftGroupId, &Partition)| {
         partition.has_released(cluster.me)
             || canary!(LeavesUnreleased) && partition.may_need(cluster.me)
     };
     let at = |partition: &Partition| partition.voters_at.map_or(LogIndex::ZERO, |at| at.index);
-    let released = machine.live_partitions().filter(has_released);
+    let released = scope.live_partitions().filter(has_released);
     released.map(|(group, partition)| (group, at(partition))).collect()
 }
 
@@ -339,9 +367,10 @@ async fn delete_replica(cluster: &Cluster, group: RaftGroupId, released: LogInde
 }
 
 /// Deletes the local replicas of deleted topics, and reports that to the controller.
-async fn delete(cluster: &Arc<Cluster>, machine: &Machine) -> bool {
-    let deleting: Vec<_> = machine
-        .topics()
+async fn delete(cluster: &Arc<Cluster>, Scope { machine, topics }: Scope<'_>) -> bool {
+    let deleting: Vec<_> = topics
+        .iter()
+        .filter_map(|id| machine.topic(*id))
         .filter(|topic| topic.state == TopicState::Deleting)
         .filter(|topic| topic.deleting_on().contains(&cluster.me))
         .map(|topic| (topic.id, topic.partitions.len() as u32))

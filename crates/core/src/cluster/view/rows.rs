@@ -1,5 +1,6 @@
 //! Converts the metadata state machine into the key-value rows that describe and list calls read.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use prost::Message;
@@ -31,19 +32,19 @@ pub(super) fn changes(before: &Arc<Machine>, after: &Arc<Machine>) -> Vec<Put> {
     for broker in before.brokers().filter(|broker| after.broker(broker.id).is_none()) {
         changes.push((broker_key(broker), None));
     }
-    // Every topic's row includes the cluster defaults, so a change to them rewrites all topics.
-    let configs = |machine: &Machine| machine.scoped_configs(ConfigScope::Cluster);
-    let all = configs(before) != configs(after);
-    let same = |topic: &&Topic| !all && before.topic_by_name(topic.name.as_str()) == Some(*topic);
-    // Hide internal topics, which clients cannot read.
-    let public = |topic: &&Topic| !topic.id.is_internal();
-    for topic in after.live_topics().filter(public).filter(|topic| !same(topic)) {
-        let row = describe_topic(after, topic).encode_to_vec();
-        changes.push((topic_key(topic.name.as_str()), Some(row)));
-    }
-    let gone = |topic: &&Topic| after.topic_by_name(topic.name.as_str()).is_none();
-    for topic in before.live_topics().filter(public).filter(gone) {
-        changes.push((topic_key(topic.name.as_str()), None));
+    let changed = after.changed_topics(before).into_iter().filter(|id| !id.is_internal());
+    // A deleted topic's name may belong to a new topic already, so go by the name.
+    let names: BTreeSet<_> = changed
+        .flat_map(|id| [before.topic(id), after.topic(id)])
+        .flatten()
+        .map(|topic| topic.name.as_str())
+        .collect();
+    for name in names {
+        let row = |machine: &Machine| Some(describe_topic(machine, machine.topic_by_name(name)?));
+        let new = row(after);
+        if new != row(before) {
+            changes.push((topic_key(name), new.map(|row| row.encode_to_vec())));
+        }
     }
     changes
 }

@@ -76,8 +76,10 @@ async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error>
     let (revision, unknown) = (tables.revision(), tables.all().clone());
     let has_histories = tables.has_histories();
     drop(tables);
-    let (mut metadata, mut watermarks) =
-        (cx.cluster.machine_changes(), cx.partition.watch_watermarks());
+    let (mut metadata, mut watermarks) = (
+        cx.core.queues.topic_changes.subscribe(cx.partition.group().topic),
+        cx.partition.watch_watermarks(),
+    );
     let (queues, removed, responses, dead_letters) = Default::default();
     let mut dispatcher = Dispatcher {
         cx,

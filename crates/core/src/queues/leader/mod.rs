@@ -46,10 +46,11 @@ use tidelog_proto::v1::{DispatchRequest, DispatchResponse};
 use tidelog_raft::Partition;
 use tidelog_types::{LogIndex, PartitionId, RaftGroupId};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 pub(crate) use self::progress::{ProgressBoard, QueueStatus};
 use super::{Queue, QueueId, deleted, interrupted};
+use crate::cluster::hosted::Replica;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::partition::{led_partition, wait_until_readable};
 use crate::{Core, Error, invalid};
@@ -126,21 +127,41 @@ async fn find(core: &Core, cluster: &Cluster, id: QueueId) -> Result<Arc<Queue>,
 /// and dead letters don't wait for a client. Never completes.
 pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut metadata = cluster.machine_changes();
+    let mut seen = Arc::clone(&metadata.borrow_and_update());
     loop {
-        let queues = Arc::clone(metadata.borrow_and_update().queues());
-        for replica in cluster.hosted.all() {
-            let has_queues = queues.on_topic(replica.group.topic).next().is_some()
-                || replica.partition().is_some_and(Partition::has_queues);
-            if has_queues
-                && replica.leads()
-                && let Ok(cx) = Context::of(&core, &cluster, replica.group)
-            {
-                cx.dispatcher();
+        start_dispatchers(&core, &cluster, cluster.hosted.all());
+        let checked = seen.applied();
+        let next_check = Instant::now() + SUPERVISION_INTERVAL;
+        while let Ok(changed) = timeout_at(next_check, metadata.changed()).await {
+            if changed.is_err() {
+                return;
             }
+            let machine = Arc::clone(&metadata.borrow_and_update());
+            for topic in machine.changed_topics(&seen) {
+                start_dispatchers(&core, &cluster, cluster.hosted.of_topic(topic));
+                core.queues.topic_changes.notify(&topic);
+            }
+            seen = machine;
         }
-        core.queues.publishers.close_unless(|(queue, _)| queues.get(*queue).is_some());
-        if let Ok(Err(_)) = timeout(SUPERVISION_INTERVAL, metadata.changed()).await {
-            return;
+        // A dispatcher may know a queue that came and went between two versions that this task saw.
+        if seen.applied() != checked {
+            core.queues.topic_changes.notify_all();
+        }
+        let machine = cluster.machine();
+        core.queues.publishers.close_unless(|(queue, _)| machine.queues().get(*queue).is_some());
+    }
+}
+
+fn start_dispatchers(core: &Arc<Core>, cluster: &Arc<Cluster>, replicas: Vec<Arc<Replica>>) {
+    let machine = cluster.machine();
+    for replica in replicas {
+        let has_queues = machine.queues().on_topic(replica.group.topic).next().is_some()
+            || replica.partition().is_some_and(Partition::has_queues);
+        if has_queues
+            && replica.leads()
+            && let Ok(cx) = Context::of(core, cluster, replica.group)
+        {
+            cx.dispatcher();
         }
     }
 }
