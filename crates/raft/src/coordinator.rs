@@ -1,7 +1,7 @@
 //! The broker's handle to a local replica of a coordinator, which holds consumer groups and
 //! transactional ids.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
@@ -16,6 +16,7 @@ use crate::environment::clock::Clock;
 use crate::replica::Replica;
 use crate::replica::commands::{self, CommandError};
 use crate::replica::handle::replica_methods;
+use crate::store::group_changes::{GroupChange, GroupChanges};
 
 /// A handle to a coordinator's replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
@@ -23,6 +24,7 @@ pub struct Coordinator {
     pub(crate) replica: Opaque<Replica>,
     pub(crate) machine: Arc<RwLock<Machine>>,
     pub(crate) changes: watch::Receiver<u64>,
+    pub(crate) group_changes: Arc<GroupChanges>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -59,6 +61,25 @@ impl Coordinator {
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.clone()
+    }
+
+    /// Like [`Coordinator::changes`], for the members of one group.
+    #[must_use]
+    pub fn changes_of(&self, group: &GroupName) -> watch::Receiver<()> {
+        self.group_changes.signals.subscribe(group.clone())
+    }
+
+    /// The groups that have changed or were deleted since the last call, or `None` if any may have.
+    /// Only one task may call this.
+    #[must_use]
+    pub fn take_changed_groups(&self) -> Option<BTreeMap<GroupName, GroupChange>> {
+        self.group_changes.take()
+    }
+
+    /// The number of consumer groups in the locally applied state.
+    #[must_use]
+    pub fn group_count(&self) -> usize {
+        self.read(|machine| machine.groups().len())
     }
 
     /// Proposes a command and waits until this node has applied it. Leader only. Dropping the

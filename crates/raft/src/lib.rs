@@ -174,6 +174,7 @@ pub use replica::transfer::TransferError;
 pub use signals::Signals;
 pub use sources::with_sources;
 pub use store::disk_space::DiskSpace;
+pub use store::group_changes::GroupChange;
 pub use store::machines::Progress;
 pub use throttle::Throttle;
 pub use throttle::background::{BackgroundLimits, ReadPause};

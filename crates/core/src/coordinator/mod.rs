@@ -3,7 +3,7 @@
 //! An id is hashed to one coordinator, which is a partition of an internal topic. `groups` and
 //! `transactions` hold what the coordinator's leader does.
 
-mod resolve;
+pub(crate) mod resolve;
 
 pub(crate) use resolve::{check_pattern, compile as compile_pattern, resolve};
 

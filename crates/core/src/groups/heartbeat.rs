@@ -116,7 +116,7 @@ async fn await_assignment(
     revision: u64,
     wait: Duration,
 ) -> Result<HeartbeatResponse, Error> {
-    let mut changes = led.coordinator.changes();
+    let mut changes = led.coordinator.changes_of(group);
     let mut leadership = led.coordinator.leadership();
     let mut stopping = session.core.stopping.subscribe();
     let mut until = None;

@@ -175,6 +175,7 @@ impl Node {
         let (progress, applied) = watch::channel(Progress::default());
         let driven =
             Box::new(CoordinatorMachine::new(Arc::clone(&machine), change_sender, progress));
+        let group_changes = driven.group_changes();
         let config = self.commands_log_config();
         let voters = voters.iter().copied().collect();
         let replica = self.open_group(group, config, driven, applied, bootstrap, voters).await?;
@@ -182,6 +183,7 @@ impl Node {
             replica: Opaque::new(replica),
             machine,
             changes,
+            group_changes,
             clock: Arc::clone(&self.shared.env.clock),
         };
         self.host(&coordinator.replica, Kind::Coordinator(coordinator.clone()), bootstrap);

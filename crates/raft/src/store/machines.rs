@@ -13,6 +13,7 @@ use tidelog_types::{LogPosition, Offset, Term};
 use tokio::sync::watch;
 
 use super::applier::Machine;
+use super::group_changes::{GroupChange, GroupChanges};
 use super::tier::Tier;
 use crate::config::{Entry, Outcome, Proposal};
 
@@ -223,6 +224,7 @@ pub(crate) struct CoordinatorMachine {
     state: Arc<RwLock<group::Machine>>,
     changed: bool,
     changes: watch::Sender<u64>,
+    group_changes: Arc<GroupChanges>,
     progress: watch::Sender<Progress>,
 }
 
@@ -232,7 +234,11 @@ impl CoordinatorMachine {
         changes: watch::Sender<u64>,
         progress: watch::Sender<Progress>,
     ) -> Self {
-        Self { state, changed: true, changes, progress }
+        Self { state, changed: true, changes, group_changes: Arc::default(), progress }
+    }
+
+    pub(crate) fn group_changes(&self) -> Arc<GroupChanges> {
+        Arc::clone(&self.group_changes)
     }
 }
 
@@ -249,8 +255,19 @@ impl Machine for CoordinatorMachine {
             return Ok(Outcome::Transaction(result));
         }
         let command = group::Command::decode(body).map_err(io::Error::other)?;
+        let rebalance = joined_rebalance(&state, &command);
         let applied = state.apply(entry.position(), &command, *append_time);
-        self.changed |= applied.changed && !command.is_commit();
+        let is_still_collecting =
+            rebalance.is_some() && rebalance == joined_rebalance(&state, &command);
+        drop(state);
+        let affects_members = applied.changed && !command.is_commit();
+        self.changed |= affects_members;
+        let change = if affects_members { GroupChange::Members } else { GroupChange::Offsets };
+        self.group_changes.record(command.group(), change);
+        // Otherwise each of n joins would wake all the members that have joined before it.
+        if affects_members && !is_still_collecting {
+            self.group_changes.signals.notify(command.group());
+        }
         Ok(Outcome::Group(applied.reply))
     }
 
@@ -261,6 +278,7 @@ impl Machine for CoordinatorMachine {
     fn restore(&mut self, bytes: &[u8]) -> io::Result<()> {
         let machine = group::Machine::decode(bytes).map_err(io::Error::other)?;
         *self.state.write_locked() = machine;
+        self.group_changes.record_all();
         self.changed = true;
         Ok(())
     }
@@ -272,6 +290,19 @@ impl Machine for CoordinatorMachine {
         let applied = self.state.read_locked().applied();
         self.progress.send_replace(Progress { applied, ..Progress::default() });
     }
+}
+
+/// The group's generation, if `command` joins a classic rebalance that is collecting its members.
+/// A static member does not count, because its join can fence a waiting member.
+fn joined_rebalance(state: &group::Machine, command: &group::Command) -> Option<u32> {
+    let group::Command::Kafka { group, command: group::KafkaCommand::ClassicJoin { settings, .. } } =
+        command
+    else {
+        return None;
+    };
+    let classic = state.group(group.as_str())?.classic()?;
+    (settings.instance.is_none() && classic.phase() == group::Phase::Preparing)
+        .then(|| classic.generation())
 }
 
 #[cfg(test)]

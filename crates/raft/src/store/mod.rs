@@ -11,6 +11,7 @@ pub(crate) mod applier;
 pub(crate) mod completion;
 pub(crate) mod disk_space;
 pub(crate) mod entry;
+pub(crate) mod group_changes;
 pub(crate) mod log_store;
 pub(crate) mod machines;
 pub(crate) mod membership_codec;

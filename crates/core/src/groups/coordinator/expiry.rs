@@ -2,25 +2,27 @@
 //! rebalance timeout, runs the timers of classic and abandoned groups, and updates consumer groups
 //! when their topics change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_raft::{CommandError, Coordinator};
+use tidelog_raft::{CommandError, Coordinator, GroupChange};
 use tidelog_state::group::{Command, Group, OffsetChange};
 use tidelog_state::metadata::{Machine, TopicState};
-use tidelog_types::{GroupName, RaftGroupId, TopicId};
+use tidelog_types::{GroupName, RaftGroupId, Term, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
+use super::kafka::Retention;
+use super::roster::Roster;
 use super::sessions::Awaited;
 use super::{kafka, new_partitions};
 use crate::cluster::Cluster;
 use crate::coordinator::{LocalCoordinator, coordinators};
 use crate::core::Core;
 
-/// How often all groups are checked. A shorter interval costs more CPU. A longer one delays member
+/// How often running groups are checked. A shorter interval costs more CPU. A longer one delays member
 /// expiry and the assignment of new topics.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -45,7 +47,7 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
     if cluster.machine_changes().wait_for(|machine| coordinators(machine) > 0).await.is_err() {
         return;
     }
-    let mut resolved: BTreeMap<RaftGroupId, Resolved> = BTreeMap::new();
+    let mut duties: BTreeMap<(RaftGroupId, Term), Duties> = BTreeMap::new();
     loop {
         let slept = Instant::now();
         cluster.node.ticker().tick(CHECK_INTERVAL).await;
@@ -55,65 +57,77 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
         let led = cluster.led_coordinators();
         let is_led = |id: &RaftGroupId| led.iter().any(|led| led.coordinator.id() == *id);
         core.sessions.retain_coordinators(is_led);
-        resolved.retain(|id, _| is_led(id));
         let checks = led.iter().map(|led| {
-            let seen = resolved.get(&led.coordinator.id()).cloned();
-            async { (led.coordinator.id(), check_groups(&core, led, seen).await) }
-        });
-        for (id, seen) in join_all(checks).await {
-            match seen {
-                Some(seen) => drop(resolved.insert(id, seen)),
-                None => drop(resolved.remove(&id)),
+            let key = (led.coordinator.id(), led.leadership.term);
+            let mut duties = Duties::update(duties.remove(&key), &core, &led.coordinator);
+            let core = &core;
+            async move {
+                check_groups(core, led, &mut duties).await;
+                (key, duties)
             }
-        }
+        });
+        let checked = join_all(checks).await;
+        duties = checked.into_iter().collect();
     }
 }
 
-/// The state of the metadata and of the coordinator when the groups' subscriptions were last
-/// matched against the existing topics. If neither has changed since, the matching is skipped.
-#[derive(Clone)]
-struct Resolved {
-    machine: Arc<Machine>,
-    /// Counts changes to the coordinator's state. If the count has changed, a member may have
-    /// joined and subscribed to more topics.
-    changes: u64,
+/// What the leader of one coordinator has to watch, in one term.
+struct Duties {
+    roster: Roster,
+    retention: Retention,
+}
+
+impl Duties {
+    /// Applies the changes of the groups since the `previous` check, or starts from all groups.
+    fn update(previous: Option<Self>, core: &Core, coordinator: &Coordinator) -> Self {
+        let (mut duties, changed) =
+            previous.zip(coordinator.take_changed_groups()).unwrap_or_else(|| {
+                let retention = Retention::new(core.config.kafka.offsets_retention.0);
+                let all =
+                    coordinator.groups().into_iter().map(|(name, _)| (name, GroupChange::Members));
+                (Self { roster: Roster::default(), retention }, all.collect())
+            });
+        for (name, change) in changed {
+            let group = coordinator.group(name.as_str());
+            duties.roster.observe(&name, group.as_deref(), change);
+            duties.retention.observe(&name, group.as_deref());
+        }
+        duties
+    }
 }
 
 /// Runs the periodic check of one coordinator's consumer groups: expires members, and matches the
 /// groups' subscriptions against the existing topics.
-///
-/// Returns the state that the matching was based on, which the next check receives as `seen`.
-/// Returns `None` if the next check must repeat the matching even if nothing has changed.
 async fn check_groups(
     core: &Core,
     led: &LocalCoordinator,
-    seen: Option<Resolved>,
-) -> Option<Resolved> {
+    Duties { roster, retention }: &mut Duties,
+) {
     let (id, term) = (led.coordinator.id(), led.leadership.term);
-    let new = core.sessions.lead(id, term);
-    let changes = *led.coordinator.changes().borrow();
-    let mut commands = expire_commands(core, id, &led.coordinator.groups());
-    commands.extend(kafka::due_commands(core, led, &led.coordinator.groups()));
-    commands.extend(kafka::retention_commands(core, led));
+    core.sessions.lead(id, term);
+    let timed = read_groups(led, &roster.timed);
+    let mut commands = expire_commands(core, id, &timed);
+    commands.extend(kafka::due_commands(core, led, &timed));
+    drop(timed);
+    commands.extend(retention.commands(led));
 
     // This broker's metadata may be older than the groups' state, for example after a restart.
     // Catch up first, or topics that it does not know yet would look deleted.
-    if new || seen.is_none() || !core.sessions.has_caught_up(id, term) {
+    if !core.sessions.has_caught_up(id, term) {
         if led.cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await.is_err() {
             // Expiring members does not depend on the metadata, so do it anyway.
             propose_all(&led.coordinator, &commands).await;
-            return None;
+            return;
         }
         core.sessions.mark_caught_up(id, term);
     }
-    // Read the consumer groups again, because catching up may have taken a while. Read them before
-    // the cluster metadata, so that the metadata includes every topic that they refer to.
-    let groups = led.coordinator.groups();
+    roster.follow(&led.cluster.machine(), |name| led.coordinator.group(name.as_str()));
+    // Read the consumer groups before the cluster metadata, so that the metadata includes every topic
+    // that they refer to.
+    let groups = read_groups(led, &roster.unresolved);
     let machine = led.cluster.machine();
-    let same = |seen: Resolved| Arc::ptr_eq(&seen.machine, &machine) && seen.changes == changes;
-    let follow = !seen.is_some_and(same);
     let mut starts = Vec::new();
-    for (name, group) in groups.into_iter().filter(|_| follow) {
+    for (name, group) in groups {
         let topics = new_partitions::subscribed_topics(&machine, &group);
         let added = new_partitions::added_while_subscribed(&group, &topics);
         if !added.is_empty() {
@@ -132,8 +146,19 @@ async fn check_groups(
         })
     });
     store_starts(led, &starts).await;
-    let all = propose_all(&led.coordinator, &commands).await && starts.is_empty();
-    (all || !follow).then_some(Resolved { machine, changes })
+    if propose_all(&led.coordinator, &commands).await && roster.has_followed(&machine) {
+        roster.unresolved = starts.into_iter().map(|(name, _)| name).collect();
+    }
+}
+
+fn read_groups(
+    led: &LocalCoordinator,
+    names: &BTreeSet<GroupName>,
+) -> Vec<(GroupName, Arc<Group>)> {
+    names
+        .iter()
+        .filter_map(|name| Some((name.clone(), led.coordinator.group(name.as_str())?)))
+        .collect()
 }
 
 /// Stores the start offsets of new partitions. The next check retries after a failure.
@@ -193,7 +218,7 @@ fn delete_stale_offsets(machine: &Machine, name: &GroupName, group: &Group) -> O
     let deleted =
         |id: &TopicId| machine.topic(*id).is_none_or(|topic| topic.state == TopicState::Deleting);
     let gone = group.offsets().map(|(at, _)| *at).filter(|(topic, _)| deleted(topic));
-    let partitions: std::collections::BTreeSet<_> = gone.collect();
+    let partitions: BTreeSet<_> = gone.collect();
     (!partitions.is_empty()).then(|| Command::DeleteOffsets { group: name.clone(), partitions })
 }
 

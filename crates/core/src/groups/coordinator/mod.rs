@@ -5,6 +5,7 @@ mod expiry;
 mod kafka;
 mod lag;
 pub(crate) mod new_partitions;
+mod roster;
 mod sessions;
 
 pub(crate) use expiry::maintain;

@@ -107,7 +107,7 @@ impl<'a> LocalGroup<'a> {
         member: &MemberId,
         poll: impl Fn(Option<&Group>) -> Result<Option<T>, Error>,
     ) -> Result<T, Error> {
-        let mut changes = self.led.coordinator.changes();
+        let mut changes = self.led.coordinator.changes_of(&self.name);
         let mut leadership = self.led.coordinator.leadership();
         let mut stopping = self.session.core.stopping.subscribe();
         loop {

@@ -15,8 +15,7 @@ use tidelog_types::{GroupName, MemberId};
 
 pub(crate) use delivery::Delivery;
 use pending::PendingMembers;
-use retention::Retention;
-pub(super) use retention::retention_commands;
+pub(super) use retention::Retention;
 use timers::Timer;
 pub(super) use timers::due_commands;
 
@@ -26,7 +25,6 @@ pub(crate) struct KafkaMemory {
     pub(crate) pending: PendingMembers,
     pub(crate) deliveries: BTreeMap<(GroupName, MemberId), Delivery>,
     timers: BTreeMap<GroupName, Timer>,
-    retention: Retention,
 }
 
 impl KafkaMemory {

@@ -4,17 +4,15 @@
 //! The leader measures intervals with its monotonic clock, and adds each to the group's replicated
 //! [`Idle`] time. Time without a leader does not count.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tidelog_state::group::{Command, GROUPS_MAX, Group, Idle, KafkaCommand};
-use tidelog_types::{FeatureLevel, GroupName, LogIndex};
+use tidelog_types::{FeatureLevel, GroupName};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::coordinator::LocalCoordinator;
-use crate::core::Core;
 
 /// The retention is counted in at least this many intervals. Each costs one command per abandoned
 /// group. The first only waits, so that a group which commits without members is rarely marked.
@@ -30,37 +28,68 @@ const COMMANDS_MAX: usize = 256;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The timers of one coordinator's abandoned groups, in one term.
-#[derive(Debug, Default)]
-pub(super) struct Retention {
-    /// Each group's mark, and when this leader first saw the group abandoned with that mark.
-    timers: BTreeMap<GroupName, (Option<LogIndex>, Instant)>,
+#[derive(Debug)]
+pub(crate) struct Retention {
+    /// `kafka.offsets_retention`. Zero keeps groups forever.
+    time: Duration,
+    timers: BTreeMap<GroupName, Timer>,
+    /// The same timers, by their ends.
+    queue: BTreeSet<(Instant, GroupName)>,
     /// When the leader last warned that the coordinator is full.
     warned: Option<Instant>,
 }
 
-/// The commands that count the idle time of the coordinator's groups, and expire their offsets.
-pub(crate) fn retention_commands(core: &Core, led: &LocalCoordinator) -> Vec<Command> {
-    let (id, term) = (led.coordinator.id(), led.leadership.term);
-    let groups = led.coordinator.groups();
-    let time = core.config.kafka.offsets_retention.0;
-    let expires =
-        !time.is_zero() && led.cluster.machine().feature_level() >= FeatureLevel::PRIORITIES;
-    // Heartbeats need the lock too, so don't hold it while going through the groups.
-    let mut retention =
-        core.sessions.with_kafka(id, term, |memory| std::mem::take(&mut memory.retention));
-    if groups.len() >= GROUPS_MAX && retention.take_warning() {
-        warn!(
-            coordinator = %id,
-            limit = GROUPS_MAX,
-            "the coordinator is full and refuses new groups: delete unused groups, or set kafka.offsets_retention"
-        );
-    }
-    let commands = if expires { retention.due(&groups, time) } else { Vec::new() };
-    core.sessions.with_kafka(id, term, |memory| memory.retention = retention);
-    commands
+/// One interval of an abandoned group.
+#[derive(Debug)]
+struct Timer {
+    idle: Option<Idle>,
+    /// When this leader first saw the group abandoned with that count.
+    since: Instant,
+    end: Instant,
+    offsets: usize,
 }
 
 impl Retention {
+    pub(crate) const fn new(time: Duration) -> Self {
+        Self { time, timers: BTreeMap::new(), queue: BTreeSet::new(), warned: None }
+    }
+
+    /// Starts, keeps or stops the timer of a group that has changed.
+    pub(crate) fn observe(&mut self, name: &GroupName, group: Option<&Group>) {
+        let previous = self.timers.remove(name);
+        if let Some(timer) = &previous {
+            self.queue.remove(&(timer.end, name.clone()));
+        }
+        let Some(group) = group.filter(|group| group.is_abandoned() && !self.time.is_zero()) else {
+            return;
+        };
+        let idle = group.idle();
+        let since = previous
+            .filter(|timer| timer.idle == idle)
+            .map_or_else(Instant::now, |timer| timer.since);
+        let left = self.time.saturating_sub(idle.map_or(Duration::ZERO, |idle| idle.time));
+        let end = since + left.min(self.time / INTERVALS_MIN).min(INTERVAL_MAX);
+        self.timers
+            .insert(name.clone(), Timer { idle, since, end, offsets: group.offsets().len() });
+        self.queue.insert((end, name.clone()));
+    }
+
+    /// The commands that count the idle time of the coordinator's groups, and expire their offsets.
+    pub(crate) fn commands(&mut self, led: &LocalCoordinator) -> Vec<Command> {
+        if led.coordinator.group_count() >= GROUPS_MAX && self.take_warning() {
+            warn!(
+                coordinator = %led.coordinator.id(),
+                limit = GROUPS_MAX,
+                "the coordinator is full and refuses new groups: delete unused groups, or set kafka.offsets_retention"
+            );
+        }
+        if led.cluster.machine().feature_level() >= FeatureLevel::PRIORITIES {
+            self.due()
+        } else {
+            Vec::new()
+        }
+    }
+
     /// Whether to warn now.
     fn take_warning(&mut self) -> bool {
         let is_due = self.warned.is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL);
@@ -70,40 +99,34 @@ impl Retention {
         is_due
     }
 
-    /// Updates the timers, and returns the commands for those that have run out.
-    fn due(&mut self, groups: &[(GroupName, Arc<Group>)], retention: Duration) -> Vec<Command> {
-        let previous = std::mem::take(&mut self.timers);
-        let mut commands = Vec::new();
-        for (name, group) in groups.iter().filter(|(_, group)| group.is_abandoned()) {
-            let mark = group.idle().map(|idle| idle.mark);
-            let running = previous.get(name).filter(|(seen, _)| *seen == mark);
-            let since = running.map_or_else(Instant::now, |(_, since)| *since);
-            self.timers.insert(name.clone(), (mark, since));
-            let due = next_step(group.idle(), since.elapsed(), retention);
-            let Some(command) = due.filter(|_| commands.len() < COMMANDS_MAX) else { continue };
-            if matches!(command, KafkaCommand::ExpireOffsets { .. }) {
-                let offsets = group.offsets().len();
-                info!(group = %name, offsets, ?retention, "expiring an abandoned group and its offsets");
-            }
-            commands.push(Command::Kafka { group: name.clone(), command });
-        }
-        commands
+    /// The commands for the timers that have run out. A timer stays due until its group changes.
+    fn due(&self) -> Vec<Command> {
+        let now = Instant::now();
+        let due = self.queue.iter().take_while(|(end, _)| *end <= now).take(COMMANDS_MAX);
+        due.map(|(_, name)| Command::Kafka {
+            group: name.clone(),
+            command: self.end_interval(name),
+        })
+        .collect()
     }
-}
 
-/// The command that is due for a group which has stayed at `idle` for `interval`, if any.
-fn next_step(idle: Option<Idle>, interval: Duration, retention: Duration) -> Option<KafkaCommand> {
-    if let Some(idle) = idle.filter(|idle| idle.time.saturating_add(interval) >= retention) {
-        return Some(KafkaCommand::ExpireOffsets { mark: idle.mark });
+    fn end_interval(&self, name: &GroupName) -> KafkaCommand {
+        let Timer { idle, since, offsets, .. } = self.timers[name];
+        let interval = since.elapsed();
+        match idle {
+            Some(idle) if idle.time.saturating_add(interval) >= self.time => {
+                info!(group = %name, offsets, retention = ?self.time, "expiring an abandoned group and its offsets");
+                KafkaCommand::ExpireOffsets { mark: idle.mark }
+            }
+            _ => KafkaCommand::CountIdle { since: idle.map(|idle| idle.mark), interval },
+        }
     }
-    let is_over = interval >= (retention / INTERVALS_MIN).min(INTERVAL_MAX);
-    is_over.then(|| KafkaCommand::CountIdle { since: idle.map(|idle| idle.mark), interval })
 }
 
 #[cfg(test)]
 mod tests {
     use tidelog_state::group::{Machine, OffsetChange};
-    use tidelog_types::{LogPosition, Offset, PartitionId, Term, Timestamp, TopicId};
+    use tidelog_types::{LogIndex, LogPosition, Offset, PartitionId, Term, Timestamp, TopicId};
 
     use super::*;
 
@@ -133,13 +156,14 @@ mod tests {
     async fn time_to_expiry(
         mut each_minute: impl FnMut(u32, &mut Machine, &mut Retention),
     ) -> Duration {
-        let (mut machine, mut leader) = (Machine::new(), Retention::default());
+        let (mut machine, mut leader) = (Machine::new(), Retention::new(RETENTION));
         let start = Instant::now();
         apply(&mut machine, &commit());
         for minute in 0..10_000 {
             each_minute(minute, &mut machine, &mut leader);
             let Some(group) = machine.group("g").cloned() else { return start.elapsed() };
-            for command in leader.due(&[("g".parse().unwrap(), group)], RETENTION) {
+            leader.observe(&"g".parse().unwrap(), Some(&group));
+            for command in leader.due() {
                 apply(&mut machine, &command);
             }
             tokio::time::advance(HOUR / 60).await;
@@ -157,7 +181,7 @@ mod tests {
     async fn failovers_delay_the_expiry_but_do_not_restart_it() {
         let time = time_to_expiry(|minute, _, leader| {
             if minute % 150 == 149 {
-                *leader = Retention::default();
+                *leader = Retention::new(RETENTION);
             }
         });
         let time = time.await;
