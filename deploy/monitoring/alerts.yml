@@ -268,6 +268,14 @@ groups:
         annotations:
           summary: "Broker {{ $labels.instance }} keeps closing Kafka connections after bad requests"
           act: 'Its log names the client and the reason. See docs/runbook.md, "A Kafka client cannot connect".'
+      - alert: TidelogLimitReached
+        expr: increase(tidelog_limit_reached_total[2m]) > 0
+        # A burst of writes can reach a limit for a moment.
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Broker {{ $labels.instance }} keeps reaching its limit on {{ $labels.limit }}"
+          act: 'See docs/runbook.md, "A broker has reached a limit".'
       - alert: TidelogPanic
         # The second term covers a panic before a broker's first scrape.
         expr: increase(tidelog_panics_total[15m]) > 0 or (tidelog_panics_total > 0 unless tidelog_panics_total offset 15m)

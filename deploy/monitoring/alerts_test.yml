@@ -544,3 +544,16 @@ tests:
               act: 'See docs/runbook.md, "A task has panicked".'
       - {eval_time: 25m, alertname: TidelogPanic, exp_alerts: []}
       - {eval_time: 35m, alertname: TidelogPanic, exp_alerts: *panic}
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_limit_reached_total{job="tidelog",instance="a:8071",limit="connections"}'
+        values: "0x5 9x15 10+5x15"
+    alert_rule_test:
+      - {eval_time: 12m, alertname: TidelogLimitReached, exp_alerts: []}
+      - eval_time: 30m
+        alertname: TidelogLimitReached
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071", limit: connections}
+            exp_annotations:
+              summary: "Broker a:8071 keeps reaching its limit on connections"
+              act: 'See docs/runbook.md, "A broker has reached a limit".'

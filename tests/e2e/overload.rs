@@ -38,6 +38,7 @@ in_flight_bytes_per_partition = "16MiB"
 fetch_bytes = "16MiB"
 receive_bytes = "32MiB"
 connections = 64
+client_bytes = "148MiB"
 calls = 400
 fetch_streams = 64
 [storage]

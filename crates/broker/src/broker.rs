@@ -9,16 +9,17 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
 use tidelog_core::config::{Config, HostPort, ListenerConfig, Settings};
 use tidelog_core::{
-    Core, DataDir, Endpoint, Environment, Listener, ListenerId, ListenerName, RunError, StartError,
-    Tls, limits,
+    Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, ListenerName, RunError,
+    StartError, Tls, limits,
 };
 use tidelog_types::sync::MutexExt;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
-use crate::listener::{Acceptor, client_permits};
+use crate::listener::Acceptor;
+use crate::listener::slots::Slots;
 use crate::{amqp, console, grpc, http, kafka, registry, sqs};
 
 /// How often a stopping broker checks whether the client calls in progress have ended.
@@ -130,15 +131,15 @@ impl Broker {
         let mut optional = bind_optional(&config, &env, &mut addresses).await?;
         optional.extend(bind_networks(&config, &env).await?);
 
-        let accept = |id, listener, permits| Acceptor::new(id, listener, permits, &config, &tls);
-        let (clients, limit) = (client_permits(&config), |max| Arc::new(Semaphore::new(max)));
+        let accept = |id, listener, slots| Acceptor::new(id, listener, slots, &config, &tls);
+        let clients = Slots::for_clients(&config);
+        let peers = Slots::new(limits::INTERNAL_CONNECTIONS_MAX, Limit::InternalConnections);
+        let monitors = Slots::new(limits::HTTP_CONNECTIONS_MAX, Limit::HttpConnections);
         let client = accept(Endpoint::Client.into(), client, Arc::clone(&clients));
         let optional = optional.into_iter().map(|(id, it)| accept(id, it, Arc::clone(&clients)));
         let optional: Vec<_> = optional.collect();
-        let internal =
-            accept(Endpoint::Internal.into(), internal, limit(limits::INTERNAL_CONNECTIONS_MAX));
-        let mut monitoring =
-            accept(Endpoint::Http.into(), monitoring, limit(limits::HTTP_CONNECTIONS_MAX));
+        let internal = accept(Endpoint::Internal.into(), internal, Arc::clone(&peers));
+        let mut monitoring = accept(Endpoint::Http.into(), monitoring, Arc::clone(&monitors));
         // Ask the cluster for a broker id only after all local checks have passed, so that a failed
         // start does not waste an id.
         let core = tokio::select! {
@@ -148,6 +149,9 @@ impl Broker {
             // the broker.
             () = http::serve(None, &mut monitoring) => unreachable!("it serves forever"),
         };
+        for slots in [clients, peers, monitors] {
+            slots.attach(&core);
+        }
         let config = core.config();
         info!(broker = config.broker().0, data = %config.data_dir.display(), "starting");
         info!(?config, "effective configuration");

@@ -34,7 +34,10 @@ use crate::schemas::ParsedSchemas;
 use crate::security::Security;
 use crate::tiering::TieringRuntime;
 use crate::transactions::coordinator::Completions;
-use crate::{FetchSessions, GaugeGuard, KafkaCounters, Tls, limits, metrics};
+use crate::{
+    ClientMemory, FetchSessions, GaugeGuard, KafkaCounters, Limit, LimitLog, READ_BYTES_MIN,
+    RequestCounters, Tls, limits, metrics,
+};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 ///
@@ -54,7 +57,10 @@ pub struct Core {
     /// even if startup never completes.
     pub(crate) node: OnceLock<Node>,
     pub(crate) counters: Counters,
+    pub(crate) limits: Arc<LimitLog>,
     kafka_counters: KafkaCounters,
+    amqp_counters: RequestCounters,
+    sqs_counters: RequestCounters,
     fetch_sessions: FetchSessions,
     /// The controller's replacements of brokers that have lost their disks.
     pub(crate) replacements: Opaque<Replacements>,
@@ -79,6 +85,7 @@ pub struct Core {
     /// The samples for the console.
     pub(crate) activity: Opaque<Activity>,
     pub(crate) clients: Opaque<Arc<Clients>>,
+    client_memory: Arc<ClientMemory>,
     /// The memory budget for produced batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
     /// The memory budget for batches that were read for consumers but not sent yet.
@@ -118,13 +125,16 @@ impl Core {
         let (in_flight, fetched) = (config.limits.in_flight_bytes, config.limits.fetch_bytes);
         let received = config.limits.receive_bytes;
         let validations_max = limits::validations_max(&config);
+        let client_bytes = limits::client_bytes(&config) as usize;
+        let fetched = Budget::new(fetched.bytes());
+        let limits = Arc::<LimitLog>::default();
         Arc::new(Self {
             mirrors: Opaque::new(MirrorRuntime::new(&config.mirror)),
             tiering: Opaque::new(TieringRuntime::new(&config.remote)),
             config,
             env,
             authorizer,
-            security: Opaque::default(),
+            security: Opaque::new(Security::new(&limits)),
             tls: Opaque::new(tls),
             raft: Opaque::new(watch::Sender::new(
                 RaftServer::unformed(Arc::clone(&handshake) as _),
@@ -133,6 +143,8 @@ impl Core {
             node: OnceLock::new(),
             counters: Counters::default(),
             kafka_counters: KafkaCounters::default(),
+            amqp_counters: RequestCounters::default(),
+            sqs_counters: RequestCounters::default(),
             replacements: Opaque::default(),
             sessions: Opaque::default(),
             lags: Opaque::default(),
@@ -144,8 +156,14 @@ impl Core {
             activity: Opaque::default(),
             clients: Opaque::default(),
             in_flight: Budget::new(in_flight.bytes()),
-            fetch_sessions: FetchSessions::new(fetched.bytes()),
-            fetched: Budget::new(fetched.bytes()),
+            fetch_sessions: FetchSessions::new(fetched.limit(), Arc::clone(&limits)),
+            client_memory: ClientMemory::new(
+                client_bytes,
+                Arc::clone(&fetched),
+                Arc::clone(&limits),
+            ),
+            limits,
+            fetched,
             subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),
             received: Budget::new(received.bytes()),
             open_calls_received: Budget::new(limits::OPEN_CALLS_BYTES_MAX),
@@ -262,6 +280,21 @@ impl Core {
         &self.kafka_counters
     }
 
+    /// The counters of the AMQP listener.
+    pub const fn amqp_counters(&self) -> &RequestCounters {
+        &self.amqp_counters
+    }
+
+    /// The counters of the SQS listener.
+    pub const fn sqs_counters(&self) -> &RequestCounters {
+        &self.sqs_counters
+    }
+
+    /// Reports the limits that the broker reaches.
+    pub const fn limits(&self) -> &Arc<LimitLog> {
+        &self.limits
+    }
+
     /// The ids and the memory of Kafka clients' fetch sessions.
     pub const fn fetch_sessions(&self) -> &FetchSessions {
         &self.fetch_sessions
@@ -272,12 +305,35 @@ impl Core {
         &self.received
     }
 
+    /// The memory of the clients' connections, calls and buffers.
+    pub const fn client_memory(&self) -> &Arc<ClientMemory> {
+        &self.client_memory
+    }
+
+    /// The most bytes that one fetch response should have now, so that slow consumers leave memory
+    /// for the others.
+    pub fn fetch_share(&self) -> usize {
+        self.fetched.share().max(READ_BYTES_MIN)
+    }
+
     /// Counts a client's call or stream as open.
     ///
     /// # Errors
     /// If `limits.calls` are open already.
     pub fn admit_call(&self) -> Result<GaugeGuard, Error> {
-        self.counters.calls.admit(self.config.limits.calls as usize, "calls (limits.calls)")
+        self.counters
+            .calls
+            .admit(self.config.limits.calls as usize)
+            .ok_or_else(|| self.limits.refuse(Limit::Calls))
+    }
+
+    /// Like [`Core::admit_call`], with a reserve for administration.
+    ///
+    /// # Errors
+    /// If the reserve is used up too.
+    pub fn admit_admin_call(&self) -> Result<GaugeGuard, Error> {
+        let max = self.config.limits.calls as usize + limits::RESERVED_CALLS_MAX;
+        self.counters.calls.admit(max).ok_or_else(|| self.limits.refuse(Limit::Calls))
     }
 
     /// Like [`Core::admit_call`], for a health check or reflection call, which needs no
@@ -291,7 +347,9 @@ impl Core {
             return Ok((self.admit_call()?, &self.received));
         }
         let calls = &self.security.open_calls;
-        let permit = calls.admit(limits::OPEN_CALLS_MAX, "calls without credentials")?;
+        let permit = calls
+            .admit(limits::OPEN_CALLS_MAX)
+            .ok_or_else(|| self.limits.refuse(Limit::OpenCalls))?;
         Ok((permit, &self.open_calls_received))
     }
 

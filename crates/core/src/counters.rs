@@ -6,8 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tidelog_log::Histogram;
 use tidelog_types::ErrorCode;
 
-use crate::{Error, exhausted};
-
 /// A number that only goes up.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
@@ -63,16 +61,14 @@ pub(crate) struct Gauge(AtomicU64);
 impl Gauge {
     /// Counts one more, without a limit, until the guard is dropped.
     pub(crate) fn count(self: &Arc<Self>) -> GaugeGuard {
-        self.admit(usize::MAX, "").expect("the gauge has no limit")
+        self.admit(usize::MAX).expect("the gauge has no limit")
     }
 
-    /// Increments the gauge until the guard is dropped. At `max`, rejects the call.
-    pub(crate) fn admit(self: &Arc<Self>, max: usize, what: &str) -> Result<GaugeGuard, Error> {
+    /// Increments the gauge until the guard is dropped. Returns `None` at `max`.
+    pub(crate) fn admit(self: &Arc<Self>, max: usize) -> Option<GaugeGuard> {
         let increment = |value: u64| (value < max as u64).then_some(value + 1);
         let admitted = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
-        admitted.map(|_| GaugeGuard(Arc::clone(self))).map_err(|_| {
-            exhausted(&format!("too many concurrent {what} on this broker: retry later"))
-        })
+        admitted.ok().map(|_| GaugeGuard(Arc::clone(self)))
     }
 
     pub(crate) fn value(&self) -> u64 {

@@ -28,6 +28,7 @@ impl<'a> PartitionRef<'a> {
 }
 
 /// A `ResourceExhausted` error, which asks the client to retry later.
+#[deprecated(note = "use `LimitLog::refuse`, which also reports the limit")]
 #[must_use]
 pub fn exhausted(message: &str) -> Error {
     Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)

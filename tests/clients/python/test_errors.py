@@ -300,7 +300,11 @@ class ErrorTest(unittest.TestCase):
 
     def test_every_rpc_reports_overload_as_retriable(self):
         with self.saturated_broker():
+            self.assertTrue(self.call("AdminService.ClusterHealth", {}))
+            reserved = ("Admin", "BrokerAdmin", "Connection", "Metadata", "Security", "TopicAdmin")
             for name in self.methods:
+                if name.split("Service.")[0] in reserved:
+                    continue
                 with self.subTest(name):
                     error = self.error(name, {}, Code.RESOURCE_EXHAUSTED)
                     self.assertEqual(error.name, "RESOURCE_EXHAUSTED")

@@ -60,6 +60,7 @@ pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
 async fn serve_connection(core: Arc<Core>, memory: Arc<TransactionMemory>, accepted: Accepted) {
     let (authenticator, accepted) = accepted.register(&core);
     let Accepted { io, peer, permit: _permit, .. } = accepted;
+    let _open = core.amqp_counters().open_connection();
     let ((reading, writing), outbox) = (tokio::io::split(io), Arc::new(Outbox::default()));
     let mut frames = Frames::new(reading);
     let serve = async {
@@ -170,7 +171,9 @@ impl<'a> Connection<'a> {
         let mut stopped = self.cx.core.stopped().boxed();
         let (mut ticks, outbox) = (interval(TICK), Arc::clone(&self.cx.outbox));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut memory = self.cx.core.client_memory().hold(0)?;
         loop {
+            self.cx.core.client_memory().resize(&mut memory, outbox.memory())?;
             let unwritten = outbox.len();
             let delivers = unwritten < DELIVERY_BACKLOG_BYTES;
             let reads = unwritten < READ_BACKLOG_BYTES && self.cx.publishes.len() < PUBLISHES_MAX;
@@ -199,6 +202,9 @@ impl<'a> Connection<'a> {
         Frame { channel: number, payload, .. }: Frame,
     ) -> Result<(), Ended> {
         use Payload::Method as Is;
+        if let Is(method) = &payload {
+            self.cx.core.amqp_counters().count_request(method.name());
+        }
         let error = |code, text: String| Err(Fault::new(code, text).into());
         match (self.channels.get_mut(&number), payload) {
             (_, Payload::Heartbeat) if number == 0 => {}

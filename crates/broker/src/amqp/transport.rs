@@ -85,6 +85,8 @@ struct Unwritten {
     bytes: BytesMut,
     /// The messages in `bytes` that are acked automatically.
     acks: Vec<Held>,
+    /// The size of the buffer that the writer has taken.
+    writing: usize,
     frame_bytes_max: usize,
     heartbeat: Option<Duration>,
     is_closed: bool,
@@ -132,6 +134,12 @@ impl Outbox {
         self.state.locked().bytes.len()
     }
 
+    /// Like [`Self::len`], with the frames that the writer has taken.
+    pub(super) fn memory(&self) -> usize {
+        let state = self.state.locked();
+        state.bytes.len() + state.writing
+    }
+
     /// Completes when the writer has taken frames.
     pub(super) async fn emptied(&self) {
         self.emptied.notified().await;
@@ -142,6 +150,7 @@ impl Outbox {
         loop {
             let (mut bytes, acks, heartbeat, is_closed) = {
                 let state = &mut *self.state.locked();
+                state.writing = state.bytes.len();
                 (
                     std::mem::take(&mut state.bytes),
                     std::mem::take(&mut state.acks),
@@ -157,6 +166,8 @@ impl Outbox {
                 }
             }
             timeout(super::channel::ACK_TIMEOUT, io.flush()).await??;
+            drop(bytes);
+            self.state.locked().writing = 0;
             acks.into_iter().for_each(|held| held.settle(Action::Ack));
             if is_closed {
                 return timeout(limits::HANDSHAKE_TIMEOUT, io.shutdown()).await?;

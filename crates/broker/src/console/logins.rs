@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
 use tidelog_auth::token::TokenHash;
-use tidelog_core::{Error, Session, exhausted};
+use tidelog_core::{Error, Limit, LimitLog, Session};
 use tidelog_types::sync::MutexExt;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ pub(super) struct Logins(Mutex<HashMap<[u8; 32], (Instant, Session)>>);
 
 impl Logins {
     /// Returns the id of the new login.
-    pub(super) fn add(&self, session: Session) -> Result<String, Error> {
+    pub(super) fn add(&self, session: Session, limits: &LimitLog) -> Result<String, Error> {
         let mut logins = self.0.locked();
         logins.retain(|_, (since, _)| since.elapsed() < LIFETIME);
         let own = logins
@@ -39,7 +39,10 @@ impl Logins {
             logins.remove(oldest);
         }
         if logins.len() >= LOGINS_MAX {
-            return Err(exhausted("too many users are logged in to this broker's console"));
+            return Err(limits.refuse_with(
+                Limit::Console,
+                "too many users are logged in to this broker's console",
+            ));
         }
         let id = random_id();
         logins.insert(TokenHash::of(&id).0, (Instant::now(), session));

@@ -104,7 +104,7 @@ impl Exchange {
 
     async fn run(&mut self, route: &Route, body: Body) -> Result<Response, Error> {
         let (session, console) = (self.authenticate().await?, Arc::clone(&self.connection.console));
-        let _call = console.core.admit_call()?;
+        let _call = console.core.admit_admin_call()?;
         let (body, _memory) =
             self.read(body, BODY_BYTES_MAX, console.core.receive_budget().empty()).await?;
         let call = Call { console, session, params: self.params.clone(), body };
@@ -152,7 +152,9 @@ impl Exchange {
             format!("\0{}\0{secret}", self.params.text("user").trim()).as_bytes(),
         );
         let session = self.connection.authenticator.login(Some(credentials), CLIENT_ID).await?;
-        let cookie = self.connection.cookie(Some(&self.connection.console.logins.add(session)?));
+        let cookie = self.connection.cookie(Some(
+            &self.connection.console.logins.add(session, self.connection.console.core.limits())?,
+        ));
         Ok(([(SET_COOKIE, cookie)], Redirect::to(local_path(self.params.text("next"))))
             .into_response())
     }
@@ -164,7 +166,8 @@ impl Exchange {
         bytes_max: usize,
         memory: Reservation,
     ) -> Result<(Bytes, Reservation), Error> {
-        let (bytes, memory) = http1::read_body(&mut body, bytes_max, memory).await?;
+        let (bytes, memory) =
+            http1::read_body(&self.connection.console.core, &mut body, bytes_max, memory).await?;
         if !self.is_api() {
             /// Each field takes memory beyond its bytes.
             const FIELDS_MAX: usize = 200;

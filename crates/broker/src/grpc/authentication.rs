@@ -43,16 +43,17 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (inner, (mut head, body)) = (self.0.clone(), request.into_parts());
+        let Some(Remote::Client(client)) = head.extensions.get().cloned() else {
+            unreachable!("the client listener accepts only clients");
+        };
+        let body = client.unread.count(body);
         Box::pin(async move {
             if !OPEN_SERVICES.iter().any(|open| head.uri.path().starts_with(open)) {
-                let Some(Remote::Client(authenticator)) = head.extensions.remove() else {
-                    unreachable!("the client listener accepts only clients");
-                };
                 // Remove the header, so that nothing further in can log it.
                 let header = head.headers.remove(AUTHORIZATION);
                 let credentials = header.map(|value| Credentials::from_header(value.as_bytes()));
                 let client_id = head.headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
-                match authenticator.login(credentials, client_id.unwrap_or_default()).await {
+                match client.authenticator.login(credentials, client_id.unwrap_or_default()).await {
                     Ok(session) => head.extensions.insert::<Session>(session),
                     Err(error) => return Ok(Status::from(error).into_http()),
                 };

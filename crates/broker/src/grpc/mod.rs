@@ -55,7 +55,8 @@ use self::lifecycle::Lifecycle;
 use self::produce::ProduceStream;
 use self::services::{Services, session_of};
 use crate::listener::Acceptor;
-use crate::listener::connection::{Connection, Remote};
+use crate::listener::connection::{Client, Connection, Remote};
+use crate::listener::intake::Unread;
 
 macro_rules! limited {
     ($server:expr) => {
@@ -180,7 +181,18 @@ async fn serve(
             (Remote::Broker(certificate), accepted)
         } else {
             let (authenticator, accepted) = accepted.register(&core);
-            (Remote::Client(Arc::new(authenticator)), accepted)
+            let slot = Arc::clone(&accepted.permit.slot);
+            closed = select(closed, slot.evicted().boxed()).map(drop).boxed();
+            let unread = Unread::new(core.client_memory());
+            (
+                Remote::Client(Arc::new(Client {
+                    authenticator,
+                    slot,
+                    unread,
+                    calls: Arc::default(),
+                })),
+                accepted,
+            )
         };
         Ok::<_, Infallible>(Connection::new(accepted, remote, closed))
     });

@@ -19,14 +19,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::connection::{Pending, Response};
 use super::fetch::FetchSessionSlot;
 use super::produce::Producer;
-use super::receive::{Closed, Frames, Rejection, UNRESERVED_BYTES, reserve};
+use super::receive::{Closed, Frames, Received, Rejection, reserve};
 use super::sasl::Sasl;
 use super::share::SessionSlot;
 use super::{Context, dispatch, versions};
-
-/// The memory that each pipelined produce request may use without reserving it from the broker's
-/// memory budget.
-const UNRESERVED_PRODUCE_BYTES: usize = 2 * UNRESERVED_BYTES / limits::KAFKA_PIPELINE_MAX;
 
 /// The state of a connection's reading half.
 pub(super) struct Incoming {
@@ -103,8 +99,12 @@ impl Incoming {
             } else {
                 usize::MAX
             };
-            let (frame, frame_memory) = frames.next(bytes_max).await?;
+            let Received { frame, memory: frame_memory, turn } = frames.next(bytes_max).await?;
+            // A produce request can wait long for its partition. While memory is low, it keeps its
+            // turn, so that further requests wait instead of failing.
+            let turn = turn.filter(|_| self.core.client_memory().is_low());
             let Admitted { response, memory, is_pipelined } = self.admit(frame).await?;
+            drop(turn);
             // Release the memory reserved for a produce request's frame now, because its batches
             // count against the separate budget for in-flight batches. For any other request, keep
             // the memory reserved until the request has finished.
@@ -193,14 +193,14 @@ impl Incoming {
             }
             AnyRequest::Original(Request::Produce(request)) => {
                 let cx = self.context(version).await?;
-                let memory = Some(reserve(&cx.core, memory, UNRESERVED_PRODUCE_BYTES).await?);
+                let memory = Some(reserve(&cx.core, memory).await?);
                 let producer = self.producer.get_or_insert_with(|| Producer::new(&cx.session));
                 let response = producer.admit(cx, id, request, frame_bytes).await;
                 Admitted { response, memory, is_pipelined: true }
             }
             request => {
                 let cx = self.context(version).await?;
-                let memory = Some(reserve(&cx.core, memory, UNRESERVED_BYTES).await?);
+                let memory = Some(reserve(&cx.core, memory).await?);
                 Admitted {
                     response: dispatch::handle(cx, id, request),
                     memory,

@@ -5,15 +5,18 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_core::limits::{self, Backoff};
-use tidelog_core::{Core, Reservation};
+use tidelog_core::{Core, Limit, Reservation};
 use tidelog_kafka::RequestError;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Allocations up to this size need no reservation from the memory budget. This applies to each
-/// request frame, and to each decoded request other than `Produce`. The broker's estimate of its
-/// worst-case memory use already includes this much per connection.
-pub(super) const UNRESERVED_BYTES: usize = limits::CONNECTION_WINDOW_BYTES as usize / 4;
+/// The start of a request up to this size is part of a connection's own cost.
+const FREE_BYTES: usize = 4 << 10;
+
+/// An allocation up to this size comes from `limits.client_bytes`, so that it never waits behind the
+/// larger ones in `limits.receive_bytes`.
+const SMALL_BYTES: usize = 512 << 10;
 
 /// Why the broker closes a connection.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +59,15 @@ fn guess_protocol(size: u32) -> &'static str {
     }
 }
 
+/// A complete request.
+pub(super) struct Received {
+    pub(super) frame: Bytes,
+    /// Keep this while the frame is in memory.
+    pub(super) memory: Reservation,
+    /// While this is held, other connections wait before they read their requests.
+    pub(super) turn: Option<OwnedSemaphorePermit>,
+}
+
 /// The incoming half of a connection.
 pub(super) struct Frames<R> {
     core: Arc<Core>,
@@ -76,9 +88,8 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
-    /// Reads a frame of at most `bytes_max` bytes, without its size prefix. Keep the reservation
-    /// while the frame is in memory.
-    pub(super) async fn next(&mut self, bytes_max: usize) -> Result<(Bytes, Reservation), Closed> {
+    /// Reads a frame of at most `bytes_max` bytes, without its size prefix.
+    pub(super) async fn next(&mut self, bytes_max: usize) -> Result<Received, Closed> {
         let deadline = Instant::now() + limits::MESSAGE_TIMEOUT;
         let mut prefix = BytesMut::new();
         self.fill(&mut prefix, size_of::<u32>(), deadline).await?;
@@ -88,13 +99,24 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         if size as usize > max {
             return Err(Rejection::Size { size, max }.into());
         }
-        // Read the first `UNRESERVED_BYTES` of the frame before reserving memory for all of it.
-        // Otherwise a client could tie up the whole budget by sending only a 4-byte size prefix.
+        // Reserve the memory in steps. Otherwise a client could tie up a whole budget by sending only
+        // size prefixes.
         let (size, mut frame) = (size as usize, BytesMut::new());
-        self.fill(&mut frame, size.min(UNRESERVED_BYTES), deadline).await?;
-        let memory = reserve(&self.core, size, UNRESERVED_BYTES).await?;
+        self.fill(&mut frame, size.min(FREE_BYTES), deadline).await?;
+        let mut start = None;
+        if size > FREE_BYTES {
+            let bytes = size.min(SMALL_BYTES);
+            let permit =
+                timeout(limits::MESSAGE_TIMEOUT, self.core.client_memory().frame(bytes as u32))
+                    .await;
+            start = Some(permit.map_err(|_| {
+                Closed::Failed("no memory for a request (limits.client_bytes)".to_owned())
+            })?);
+            self.fill(&mut frame, bytes, Instant::now() + limits::MESSAGE_TIMEOUT).await?;
+        }
+        let memory = reserve(&self.core, size).await?;
         self.fill(&mut frame, size, Instant::now() + limits::MESSAGE_TIMEOUT).await?;
-        Ok((frame.freeze(), memory))
+        Ok(Received { frame: frame.freeze(), memory, turn: start })
     }
 
     /// Reads until `buffer` has `len` bytes.
@@ -116,19 +138,18 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 }
 
-/// Reserves `bytes` from the memory budget `limits.receive_bytes`. Reserves nothing if `bytes` is
-/// at most `unreserved`. If the budget is exhausted, this waits, and the broker stops reading from
-/// the connection, which applies backpressure to the client.
-pub(super) async fn reserve(
-    core: &Core,
-    bytes: usize,
-    unreserved: usize,
-) -> Result<Reservation, Rejection> {
+/// Reserves `bytes`. If `limits.receive_bytes` is exhausted, a large reservation waits, and the broker
+/// stops reading from the connection, which applies backpressure to the client.
+pub(super) async fn reserve(core: &Core, bytes: usize) -> Result<Reservation, Closed> {
+    if bytes <= SMALL_BYTES {
+        return core.client_memory().hold(bytes).map_err(|error| Closed::Failed(error.message));
+    }
     let mut memory = core.receive_budget().empty();
     let (mut backoff, deadline) = (Backoff::default(), Instant::now() + limits::MESSAGE_TIMEOUT);
-    while bytes > unreserved && !memory.grow(bytes) {
+    while !memory.grow(bytes) {
+        core.limits().report(Limit::ReceiveBytes, None);
         if !backoff.wait(deadline).await {
-            return Err(Rejection::Memory(bytes));
+            return Err(Rejection::Memory(bytes).into());
         }
     }
     Ok(memory)

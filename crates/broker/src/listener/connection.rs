@@ -9,7 +9,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use tidelog_core::{Authenticator, BoxedIo, PeerCertificate, limits};
@@ -17,17 +17,29 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
+use super::intake::{Intake, Unread};
+use super::slots::Slot;
 use super::{Accepted, Permit};
 
 /// The length of the preface that an HTTP/2 client sends first (RFC 9113, 3.4).
-const PREFACE_BYTES: usize = 24;
+pub(super) const PREFACE_BYTES: usize = 24;
 
 /// The other end of a connection.
 #[derive(Clone, Debug)]
 pub(crate) enum Remote {
-    Client(Arc<Authenticator>),
+    Client(Arc<Client>),
     /// Another broker, with its certificate if it sent one.
     Broker(PeerCertificate),
+}
+
+/// What the calls on a client's connection share.
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub(crate) authenticator: Authenticator,
+    pub(crate) slot: Arc<Slot>,
+    pub(crate) unread: Arc<Unread>,
+    /// Each open call holds a clone.
+    pub(crate) calls: Arc<()>,
 }
 
 /// A byte stream whose operations fail instead of waiting once the broker has closed it.
@@ -39,6 +51,7 @@ pub(crate) struct Connection {
     preface: (usize, Pin<Box<Sleep>>),
     /// The value that tonic adds to the extensions of every request.
     info: Remote,
+    intake: Option<Intake>,
     _permit: Permit,
 }
 
@@ -49,7 +62,11 @@ impl Connection {
         closed: BoxFuture<'static, ()>,
     ) -> Self {
         let preface = (PREFACE_BYTES, Box::pin(sleep(limits::HANDSHAKE_TIMEOUT)));
-        Self { io, closed: closed.fuse(), preface, info, _permit: permit }
+        let intake = match &info {
+            Remote::Client(client) => Some(Intake::new(Arc::clone(&client.unread))),
+            Remote::Broker(_) => None,
+        };
+        Self { io, closed: closed.fuse(), preface, info, intake, _permit: permit }
     }
 
     fn poll_io<T>(
@@ -81,6 +98,9 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.intake.as_mut().is_some_and(|intake| intake.poll_ready(cx).is_pending()) {
+            return self.poll_io(cx, |_, _| Poll::Pending);
+        }
         let before = buffer.filled().len();
         let polled = self.poll_io(cx, |io, cx| io.poll_read(cx, buffer));
         let (missing, timeout) = &mut self.preface;
@@ -89,7 +109,10 @@ impl AsyncRead for Connection {
             let message = "timed out waiting for the HTTP/2 preface";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)));
         }
-        polled
+        ready!(polled)?;
+        Poll::Ready(
+            self.intake.as_mut().map_or(Ok(()), |intake| intake.record(&buffer.filled()[before..])),
+        )
     }
 }
 
@@ -128,17 +151,17 @@ mod tests {
     use std::time::Duration;
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
-    use tokio::sync::Semaphore;
 
     use super::*;
+    use crate::listener::slots::Slots;
 
     const BUFFER_BYTES: usize = 64;
     const NEVER: Duration = Duration::from_secs(3600);
 
-    fn connect(close_after: Duration) -> (Connection, DuplexStream, Arc<Semaphore>) {
+    fn connect(close_after: Duration) -> (Connection, DuplexStream, Arc<Slots>) {
         let (client, server) = duplex(BUFFER_BYTES);
-        let permits = Arc::new(Semaphore::new(1));
-        let permit = Arc::clone(&permits).try_acquire_owned().unwrap().into();
+        let permits = Slots::new(1, tidelog_core::Limit::InternalConnections);
+        let permit = permits.wait(0).now_or_never().unwrap().into();
         let accepted = Accepted {
             listener: tidelog_core::Endpoint::Client.into(),
             io: Box::new(server),
@@ -176,10 +199,10 @@ mod tests {
         client.write_all(b"PRI").await.unwrap();
         let mut bytes = [0; BUFFER_BYTES];
         assert_eq!(connection.read(&mut bytes).await.unwrap(), 3);
-        assert_eq!(permits.available_permits(), 0);
+        assert!(permits.wait(0).now_or_never().is_none());
         assert_eq!(connection.read(&mut bytes).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
         drop(connection);
-        assert_eq!(permits.available_permits(), 1);
+        assert!(permits.wait(0).now_or_never().is_some());
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1::Builder;
 use hyper_util::rt::TokioTimer;
-use tidelog_core::{Core, Error, Reservation, exhausted, invalid, limits};
+use tidelog_core::{Core, Error, Limit, Reservation, invalid, limits};
 use tidelog_types::ErrorCode;
 use tokio::time::timeout;
 
@@ -20,10 +20,16 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the broker reads the rest of a request that it has refused.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The size of a connection's read buffer, which also limits the headers of a request.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+
 /// The settings of a connection from a client library.
 pub(crate) fn builder() -> Builder {
     let mut builder = Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(BUFFER_BYTES_MAX);
     builder
 }
 
@@ -47,6 +53,7 @@ pub(crate) async fn run<C: Future<Output = hyper::Result<()>>>(
 
 /// Reads a request's body, and grows `memory` by its size.
 pub(crate) async fn read_body(
+    core: &Core,
     body: &mut (impl Body<Data = Bytes, Error: Display> + Unpin),
     bytes_max: usize,
     mut memory: Reservation,
@@ -60,7 +67,7 @@ pub(crate) async fn read_body(
                 let message = format!("the request has more than {bytes_max} bytes");
                 return Err(Error::new(ErrorCode::MessageTooLarge, message));
             } else if !memory.grow(data.len()) {
-                return Err(exhausted("too many bytes in requests (limits.receive_bytes)"));
+                return Err(core.limits().refuse(Limit::ReceiveBytes));
             }
             bytes.extend_from_slice(&data);
         }

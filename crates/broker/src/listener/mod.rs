@@ -2,33 +2,31 @@
 
 pub(crate) mod connection;
 pub(crate) mod http1;
+pub(crate) mod intake;
 mod plaintext;
 mod proxy;
+pub(crate) mod slots;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{Stream, StreamExt, unfold};
 use tidelog_core::config::Proxies;
 use tidelog_core::{
-    Authenticator, BoxedIo, Config, Core, GaugeGuard, Listener, ListenerId, Negotiated,
-    PeerCertificate, Settings, Tls, TlsListener, Transport, limits,
+    Authenticator, BoxedIo, ClientMemory, Core, Endpoint, GaugeGuard, Listener, ListenerId,
+    Negotiated, PeerCertificate, Settings, Tls, TlsListener, Transport, limits,
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
+use self::slots::{Slot, Slots};
+
 /// The delay after a failed accept, which usually means that the process is out of file
 /// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Creates the semaphore that limits the total number of client connections in all protocols.
-pub(crate) fn client_permits(config: &Config) -> Arc<Semaphore> {
-    let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    Arc::new(Semaphore::new(limits::connections_max(config, files_max)))
-}
 
 /// An accepted connection.
 pub(crate) struct Accepted {
@@ -63,13 +61,13 @@ impl Accepted {
 
 /// Counts a connection against its listener's limit, and in the metrics, until it is dropped.
 pub(crate) struct Permit {
-    _slot: OwnedSemaphorePermit,
+    pub(crate) slot: Arc<Slot>,
     _plaintext: Option<GaugeGuard>,
 }
 
-impl From<OwnedSemaphorePermit> for Permit {
-    fn from(slot: OwnedSemaphorePermit) -> Self {
-        Self { _slot: slot, _plaintext: None }
+impl From<Arc<Slot>> for Permit {
+    fn from(slot: Arc<Slot>) -> Self {
+        Self { slot, _plaintext: None }
     }
 }
 
@@ -78,7 +76,7 @@ pub(crate) struct Acceptor {
     id: ListenerId,
     proxies: Proxies,
     listener: Box<dyn Listener>,
-    permits: Arc<Semaphore>,
+    slots: Arc<Slots>,
     tls: Option<Arc<TlsListener>>,
     /// Each handshake has its own task, so that a slow client doesn't delay the others.
     handshakes: JoinSet<Option<Accepted>>,
@@ -88,12 +86,12 @@ impl Acceptor {
     pub(crate) fn new(
         id: ListenerId,
         listener: Box<dyn Listener>,
-        permits: Arc<Semaphore>,
+        slots: Arc<Slots>,
         settings: &Settings,
         tls: &Tls,
     ) -> Self {
         let (proxies, tls) = (settings.proxies_of(&id), tls.listener_of(&id));
-        Self { id, proxies, listener, permits, tls, handshakes: JoinSet::new() }
+        Self { id, proxies, listener, slots, tls, handshakes: JoinSet::new() }
     }
 
     pub(crate) const fn id(&self) -> &ListenerId {
@@ -110,12 +108,14 @@ impl Acceptor {
                     Ok(None) => {}
                     Err(err) => error!(%err, listener = %self.id, "a handshake panicked"),
                 },
-                accepted = accept(&self.id, &mut *self.listener, &self.permits) => {
+                accepted = accept(&self.id, &mut *self.listener, &self.slots, self.tls.is_some()) => {
                     let is_proxied = accepted.peer.is_some_and(|it| self.proxies.contains(it.ip()));
                     if !is_proxied && self.tls.is_none() {
                         return accepted;
                     }
-                    self.handshakes.spawn(shake_hands(accepted, is_proxied, self.tls.clone()));
+                    let evicted = accepted.permit.slot.evicted();
+                    let handshake = shake_hands(accepted, is_proxied, self.tls.clone()).boxed();
+                    self.handshakes.spawn(unless(evicted, handshake).map(Option::flatten));
                 }
             }
         }
@@ -140,7 +140,8 @@ impl Acceptor {
                 }
                 accepted = incoming.next() => {
                     let Some(accepted) = accepted else { break };
-                    connections.spawn(serve(Arc::clone(&core), accepted));
+                    let evicted = accepted.permit.slot.evicted();
+                    connections.spawn(unless(evicted, serve(Arc::clone(&core), accepted).boxed()));
                 }
             }
         }
@@ -156,17 +157,25 @@ impl Acceptor {
     }
 }
 
-/// Accepts the next connection. At the limit, new connections wait in the operating system's
-/// backlog.
+/// Accepts the next connection that has a slot. On the listeners for brokers and for monitoring, the
+/// others wait in the operating system's backlog.
 async fn accept(
     id: &ListenerId,
     listener: &mut dyn Listener,
-    permits: &Arc<Semaphore>,
+    slots: &Arc<Slots>,
+    has_tls: bool,
 ) -> Accepted {
-    let slot = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
+    let bytes = ClientMemory::connection_bytes(id.endpoint, has_tls);
+    let awaited = match id.endpoint {
+        Endpoint::Internal | Endpoint::Http => Some(slots.wait(bytes).await),
+        _ => None,
+    };
     loop {
         match listener.accept_from().await {
             Ok((io, peer)) => {
+                let Some(slot) = awaited.clone().or_else(|| slots.admit(id.endpoint, bytes)) else {
+                    continue;
+                };
                 return Accepted {
                     listener: id.clone(),
                     io,
@@ -179,6 +188,15 @@ async fn accept(
             Err(err) => warn!(%err, listener = %id, "failed to accept a connection"),
         }
         tokio::time::sleep(ACCEPT_PAUSE).await;
+    }
+}
+
+/// Runs `work` for a connection, unless the connection is `evicted` from the reserve first.
+async fn unless<T>(evicted: impl Future<Output = ()>, work: BoxFuture<'static, T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        () = evicted => None,
     }
 }
 

@@ -108,7 +108,7 @@ async fn call(
     let _call = core.admit_call()?;
     let (handler, params) = routes::find(&head.method, &head.uri)?;
     let (body, _memory) =
-        http1::read_body(body, REQUEST_BYTES_MAX, core.receive_budget().empty()).await?;
+        http1::read_body(core, body, REQUEST_BYTES_MAX, core.receive_budget().empty()).await?;
     handler(&Request { session, params, body }).await
 }
 

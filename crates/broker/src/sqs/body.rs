@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use tidelog_core::limits::{SQS_CONTROL_BYTES_MAX, SQS_VALUES_MAX};
-use tidelog_core::{Core, Error, Reservation, exhausted};
+use tidelog_core::{Core, Error, Limit, Reservation};
 use tidelog_types::ErrorCode;
 
 use super::failure::Failure;
@@ -23,7 +23,7 @@ pub(super) async fn read(
     has_messages: bool,
 ) -> Result<(Bytes, Reservation), Failure> {
     let bytes_max = if has_messages { SEND_BYTES_MAX } else { SQS_CONTROL_BYTES_MAX };
-    let read = http1::read_body(incoming, bytes_max, core.receive_budget().empty());
+    let read = http1::read_body(core, incoming, bytes_max, core.receive_budget().empty());
     let (body, mut memory) = read.await.map_err(read_failure)?;
     let values = count_values(&body);
     if values > SQS_VALUES_MAX {
@@ -31,7 +31,7 @@ pub(super) async fn read(
             "the request has {values} JSON values, but at most {SQS_VALUES_MAX} are allowed"
         )));
     } else if !memory.grow(values * VALUE_BYTES) {
-        return Err(exhausted("too many bytes in requests (limits.receive_bytes)").into());
+        return Err(core.limits().refuse(Limit::ReceiveBytes).into());
     }
     Ok((body, memory))
 }

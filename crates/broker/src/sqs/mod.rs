@@ -70,6 +70,7 @@ struct Connection {
 /// Serves a connection until the client or the broker ends it.
 pub(crate) async fn serve(core: Arc<Core>, move_tasks: MoveTasks, accepted: Accepted) {
     let (authenticator, accepted) = accepted.register(&core);
+    let _open = core.sqs_counters().open_connection();
     let scheme = if accepted.tls.is_some() { "https" } else { "http" };
     let Accepted { io, permit: _permit, .. } = accepted;
     let state = &Connection { core, authenticator, move_tasks, scheme };
@@ -152,7 +153,10 @@ fn dispatch<'a>(
     macro_rules! handlers {
         ($($action:literal => $handler:path,)*) => {
             match action {
-                $($action => Ok($handler(cx, serde_json::from_slice(body)?).boxed()),)*
+                $($action => {
+                    cx.core.sqs_counters().count_request($action);
+                    Ok($handler(cx, serde_json::from_slice(body)?).boxed())
+                })*
                 "AddPermission" | "RemovePermission" => {
                     Err(Failure::unsupported(&format!("{action}: use ACLs")))
                 }

@@ -65,6 +65,8 @@ pub struct Health {
     pub mirror_warnings: Vec<String>,
     /// The problems of tiered storage, such as an unavailable store.
     pub remote_warnings: Vec<String>,
+    /// The limits that brokers have reached in the last five minutes.
+    pub limit_warnings: Vec<String>,
     /// One line for each rack whose loss would stop a Raft group, and for brokers that lack a rack or
     /// a network that others have. They don't affect the status.
     pub placement_warnings: Vec<String>,
@@ -163,6 +165,7 @@ impl Health {
             queue_warnings: health.queue_warnings,
             mirror_warnings: health.mirror_warnings,
             remote_warnings: health.remote_warnings,
+            limit_warnings: health.limit_warnings,
             placement_warnings: health.placement_warnings,
             replacements: health.replacements.into_iter().map(BrokerReplacement::from).collect(),
             under_replicated: partitions(&health.under_replicated)?,

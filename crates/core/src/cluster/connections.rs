@@ -41,6 +41,9 @@ const _: () = assert!(
         >= 2 * limits::GROUP_CALLS_MAX
 );
 
+/// The HTTP/2 window for the response to a forwarded call.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+
 /// A connection pool. Connections are established on first use, and again after they break.
 #[derive(Debug)]
 pub(crate) struct Peers {
@@ -108,8 +111,8 @@ impl Peers {
             // Ping even when no call is open. Calls time out sooner than a ping does, so pinging
             // only during calls would never detect a dead connection.
             .keep_alive_while_idle(true)
-            .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES);
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(2 * STREAM_WINDOW_BYTES);
         let (connector, address) = (Arc::clone(&self.connector), address.to_owned());
         let dial = tower::service_fn(move |_| {
             let (connector, address) = (Arc::clone(&connector), address.clone());

@@ -43,9 +43,9 @@ use self::hosted::{Hosted, Replica, ReplicaState};
 use self::producer_ids::ProducerIds;
 pub(crate) use self::propose::{rejected, unexpected};
 use self::view::View;
-use crate::Core;
 use crate::endpoint::{Endpoint, ListenerId};
 use crate::identity::{FIRST_INCARNATION, Identity};
+use crate::{Core, LimitLog};
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -68,6 +68,7 @@ pub(crate) struct Cluster {
     pub(crate) me: NodeId,
     pub(crate) id: String,
     pub(crate) node: Node,
+    pub(crate) limits: Arc<LimitLog>,
     pub(crate) metadata: Opaque<Metadata>,
     pub(crate) view: Opaque<View>,
     pub(crate) hosted: Opaque<Hosted>,
@@ -107,6 +108,7 @@ impl Cluster {
             me: identity.node(),
             id: identity.cluster_id.clone(),
             node,
+            limits: Arc::clone(&core.limits),
             machine: Opaque::new(metadata.view()),
             metadata: Opaque::new(metadata),
             view: Opaque::new(view),

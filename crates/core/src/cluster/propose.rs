@@ -40,9 +40,17 @@ impl Cluster {
         let response = self.ask_controller(&request, deadline).await?;
         let reply = decode_reply(&response.reply)
             .map_err(|err| Error::new(ErrorCode::UnknownServerError, err.to_string()))?;
-        let outcome = reply.map_err(rejected)?;
+        let outcome = reply.map_err(|rejection| self.rejected(rejection))?;
         self.reach(LogIndex(response.applied), deadline).await?;
         Ok(outcome)
+    }
+
+    /// Converts the rejection of a metadata change, and reports it if a table is full.
+    pub(crate) fn rejected(&self, rejection: Rejection) -> Error {
+        if rejection.is_at_limit() {
+            self.limits.report(Limit::Metadata, Some(&rejection.message));
+        }
+        rejected(rejection)
     }
 
     /// Waits until all metadata changes committed before this call are visible on this broker.

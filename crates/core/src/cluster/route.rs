@@ -347,7 +347,7 @@ mod tests {
         assert!(!is_retried(Repeat::Read, corrupt, true));
         assert!(is_retried(Repeat::Read, not_leader(), true));
         assert!(!is_retried(Repeat::Read, not_leader(), false));
-        assert!(!is_retried(Repeat::Read, crate::exhausted("busy"), true));
+        assert!(!is_retried(Repeat::Read, Error::new(ErrorCode::ResourceExhausted, "busy"), true));
     }
 
     #[tokio::test(start_paused = true)]

@@ -235,9 +235,9 @@ impl Default for Config {
                 bulk_write_bytes: ByteSize(bulk.write_bytes as u64),
                 fetch_bytes: ByteSize::mib(64),
                 receive_bytes: ByteSize::mib(64),
-                calls: 4096,
-                connections: 1024,
-                fetch_streams: 1024,
+                calls: 150_000,
+                connections: 10_000,
+                fetch_streams: 100_000,
             },
             raft: RaftConfig {
                 heartbeat: Span::ms(500),

@@ -39,6 +39,8 @@ pub struct Settings {
     pub amqp: OptionalListener,
     /// `listener.amqp.consumer_timeout`.
     pub amqp_consumer_timeout: Option<Span>,
+    /// `limits.client_bytes`, if it is set.
+    pub client_bytes: Option<super::ByteSize>,
     /// The keys in `listener.sqs`.
     pub sqs: OptionalListener,
     /// The keys in `listener.console`, except for its host.

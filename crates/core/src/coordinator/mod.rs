@@ -27,7 +27,7 @@ use crate::cluster::hosted::ReplicaState;
 use crate::cluster::hosted::can_serve;
 use crate::cluster::route::{Policy, Repeat};
 use crate::core::Core;
-use crate::{Session, limits};
+use crate::{Limit, Session, limits};
 use tidelog_types::partitioner::partition_for_key;
 
 /// A coordinator that this broker leads and is ready to serve.
@@ -56,7 +56,15 @@ impl LocalCoordinator {
             let message = format!("group {id} is a share group, not a consumer group");
             return Err(CommandError::Refused(group::Rejection { code, message }));
         }
-        self.coordinator.propose(command).await
+        self.coordinator.propose(command).await.inspect_err(|err| {
+            if let CommandError::Refused(rejection) = err
+                && rejection.is_at_limit()
+            {
+                self.cluster
+                    .limits
+                    .report(Limit::Groups, Some(&format!("group {id}: {}", rejection.message)));
+            }
+        })
     }
 }
 

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::{Budget, Reservation, limits};
+use crate::{Budget, Limit, LimitLog, Reservation, limits};
 
 /// The id counter and the memory budget of a broker's fetch sessions.
 #[derive(Debug)]
 pub struct FetchSessions {
     opened: AtomicU32,
     pub(crate) memory: Arc<Budget>,
+    limits: Arc<LimitLog>,
 }
 
 impl FetchSessions {
-    pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { opened: AtomicU32::new(0), memory: Budget::new(bytes_max) }
+    pub(crate) fn new(bytes_max: usize, limits: Arc<LimitLog>) -> Self {
+        Self { opened: AtomicU32::new(0), memory: Budget::new(bytes_max), limits }
     }
 
     /// Returns a positive session id. Ids differ between connections, so that a request which a
@@ -36,7 +37,11 @@ impl FetchSessions {
         }
         let bytes = partitions * limits::FETCH_SESSION_PARTITION_BYTES;
         memory.shrink_to(bytes);
-        memory.grow(bytes - memory.bytes())
+        let fits = memory.grow(bytes - memory.bytes());
+        if !fits {
+            self.limits.report(Limit::FetchSessions, None);
+        }
+        fits
     }
 }
 
@@ -46,7 +51,8 @@ mod tests {
 
     #[test]
     fn a_session_that_does_not_fit_leaves_the_memory_to_the_others() {
-        let sessions = FetchSessions::new(10 * limits::FETCH_SESSION_PARTITION_BYTES);
+        let sessions =
+            FetchSessions::new(10 * limits::FETCH_SESSION_PARTITION_BYTES, Arc::default());
         let (mut first, mut second) = (sessions.empty_reservation(), sessions.empty_reservation());
         assert!(sessions.resize(&mut first, 6));
         assert!(!sessions.resize(&mut second, 5));

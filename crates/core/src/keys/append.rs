@@ -17,9 +17,9 @@ use crate::auth::Operation;
 use crate::cluster::route::Repeat;
 use crate::gate;
 use crate::partition::{Need, serving};
-use crate::request::{at_most, exhausted};
+use crate::request::at_most;
 use crate::schemas::validation;
-use crate::{Error, Session, invalid, limits, partition};
+use crate::{Error, Limit, Session, invalid, limits, partition};
 
 pub(crate) async fn append(
     session: &Session,
@@ -70,9 +70,8 @@ async fn append_here(
             return Err(Error::new(ErrorCode::InvalidRecord, message));
         }
     }
-    let memory = core.in_flight.reserve(bytes).ok_or_else(|| {
-        exhausted("too many bytes in flight for the broker (limits.in_flight_bytes): retry later")
-    })?;
+    let memory =
+        core.in_flight.reserve(bytes).ok_or_else(|| core.limits.refuse(Limit::InFlightBytes))?;
     if let Some(rules) = rules.content {
         let batch = partition::encode(records(), core.now())?;
         validation::check(core, &call.cluster, &replica.topic, rules, &batch, call.deadline)

@@ -26,6 +26,16 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
+    pub(crate) const fn limit(&self) -> usize {
+        self.max
+    }
+
+    /// The most that one caller should take: a quarter of the free bytes, so that it cannot starve
+    /// the next.
+    pub(crate) fn share(&self) -> usize {
+        self.max.saturating_sub(self.used()) / 4
+    }
+
     /// Whether nothing is left.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.used() >= self.max
@@ -56,9 +66,7 @@ impl Budget {
     /// if the budget is exhausted, so that every caller makes progress. Each caller can therefore
     /// exceed the budget by `least`.
     pub(crate) fn reserve_up_to(self: &Arc<Self>, wanted: usize, least: usize) -> Reservation {
-        let left = self.max.saturating_sub(self.used());
-        // Take at most a quarter of the free bytes, so that one caller cannot starve the next.
-        let bytes = wanted.min((left / 4).max(least));
+        let bytes = wanted.min(self.share().max(least));
         self.used.fetch_add(bytes, Ordering::Relaxed);
         Reservation { budget: Arc::clone(self), bytes }
     }

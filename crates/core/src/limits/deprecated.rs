@@ -31,3 +31,7 @@ pub const SUBSCRIBE_PIECE_BYTES_LEAST: usize = super::SUBSCRIBE_CHUNK_BYTES_MIN;
 /// The former name of [`super::HEALTH_PARTITIONS_MAX`].
 #[deprecated(note = "renamed to `HEALTH_PARTITIONS_MAX`")]
 pub const HEALTH_NAMED_MAX: usize = super::HEALTH_PARTITIONS_MAX;
+
+/// The former limit on the partitions whose lag is measured.
+#[deprecated(note = "replaced by `LAG_SERIES_MAX`")]
+pub const LAG_PARTITIONS_MAX: usize = super::LAG_SERIES_MAX;

@@ -1,9 +1,9 @@
 //! Derives a broker's maximum memory use and open files from its limits.
 
 use super::{
-    CONNECTION_WINDOW_BYTES, DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX,
-    INTERNAL_CONNECTIONS_MAX, SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX,
-    SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX, SUBSCRIPTIONS_MAX, VALIDATIONS_MIN,
+    DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX,
+    SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX,
+    SUBSCRIPTIONS_MAX, VALIDATIONS_MIN,
 };
 use crate::config::{Config, Settings, TlsMode};
 use crate::endpoint::Endpoint;
@@ -40,12 +40,21 @@ pub(super) fn decompressed_bytes(config: &Config) -> u64 {
     (INFLATE_COPIES * (DECOMPRESSIONS_MAX * DECOMPRESSED_BYTES_MAX + small)) as u64
 }
 
-/// The overhead of a call in bytes: headers, tasks and queues.
-pub(super) const CALL_BYTES: u64 = 32 << 10;
+/// The default memory for clients grows with `limits.connections` up to this many. Further
+/// connections share it.
+const SIZED_CONNECTIONS_MAX: u32 = 1_024;
 
-/// The bytes that a fetch stream may hold even when `limits.fetch_bytes` is exhausted: a response
-/// with one small batch.
-pub(super) const FETCH_STREAM_BYTES: u64 = 128 << 10;
+/// The default of `limits.client_bytes` without TLS.
+pub(super) fn default_client_bytes(config: &Config) -> u64 {
+    (256 << 20) + (2 << 20) * u64::from(config.limits.connections.min(SIZED_CONNECTIONS_MAX))
+}
+
+/// The effective value of `limits.client_bytes`.
+pub(crate) fn client_bytes(settings: &Settings) -> u64 {
+    settings
+        .client_bytes
+        .map_or_else(|| default_client_bytes(settings) + tls_bytes(settings), |bytes| bytes.0)
+}
 
 /// The memory that compaction needs in addition to its table of record keys, in bytes: a
 /// decompressed batch, its retained records and a log entry.
@@ -63,21 +72,21 @@ pub(super) const SUBSCRIPTIONS_BYTES: u64 = (SUBSCRIBE_BYTES_MAX
 pub fn total_memory_bytes_max(settings: &Settings) -> u64 {
     let amqp_transactions = settings.amqp.bind.as_ref().map(|_| settings.limits.receive_bytes.0);
     let fetch_sessions = settings.kafka.bind.as_ref().map(|_| settings.limits.fetch_bytes.0);
-    memory_bytes_max(settings)
-        + tls_bytes(settings)
+    memory_bytes_max(settings) - default_client_bytes(settings)
+        + client_bytes(settings)
         + amqp_transactions.unwrap_or_default()
         + fetch_sessions.unwrap_or_default()
         + settings.remote.memory_bytes_max()
 }
 
-/// The buffers of all TLS connections. The listeners for clients share `limits.connections`.
+/// What TLS adds to the default of `limits.client_bytes`.
 fn tls_bytes(settings: &Settings) -> u64 {
     let (mut clients, mut others) = (0, 0);
     for (id, _) in settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off) {
         match id.endpoint {
             Endpoint::Internal => others += INTERNAL_CONNECTIONS_MAX,
             Endpoint::Http => others += HTTP_CONNECTIONS_MAX,
-            _ => clients = settings.limits.connections as usize,
+            _ => clients = settings.limits.connections.min(SIZED_CONNECTIONS_MAX) as usize,
         }
     }
     ((clients + others) * tidelog_tls::CONNECTION_BYTES) as u64
@@ -94,9 +103,7 @@ pub fn memory_bytes_max(config: &Config) -> u64 {
         + IN_FLIGHT_COPIES * limits.in_flight_bytes.0
         + FETCH_COPIES * limits.fetch_bytes.0
         + limits.receive_bytes.0
-        + u64::from(limits.connections) * u64::from(CONNECTION_WINDOW_BYTES)
-        + u64::from(limits.calls) * CALL_BYTES
-        + u64::from(limits.fetch_streams) * FETCH_STREAM_BYTES
+        + default_client_bytes(config)
         + decompressed_bytes(config)
         + FETCH_COPIES * SUBSCRIPTIONS_BYTES
         + config.storage.compact_keys.0
@@ -163,7 +170,7 @@ mod tests {
         assert_eq!(log_files_max(&config, None), None);
         assert_eq!(log_files_max(&config, Some(128)), Some(32));
         assert_eq!(log_files_max(&config, Some(1024)), Some(256));
-        assert_eq!(log_files_max(&config, Some(open_files_max(&config, 1_000))), Some(2_000));
+        assert_eq!(log_files_max(&config, Some(open_files_max(&config, 5_000))), Some(10_000));
     }
 
     #[test]

@@ -2,18 +2,24 @@
 //! derives the maximum memory use.
 //!
 //! Some limits are configurable. A request that exceeds a limit gets a typed error, and costs the
-//! broker no more than the limit allows.
+//! broker no more than the limit allows. A limit on a shared resource is a [`Limit`].
 
 mod backoff;
 pub(crate) mod budget;
+mod capacity;
+pub(crate) mod client_memory;
 mod deprecated;
+mod log;
 mod memory;
 mod reference;
 
 use std::time::Duration;
 
 pub use backoff::Backoff;
+pub use capacity::Limit;
 pub use deprecated::*;
+pub use log::LimitLog;
+pub(crate) use memory::client_bytes;
 pub use memory::{
     MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
     open_files_max, total_memory_bytes_max, validations_max,
@@ -35,18 +41,24 @@ pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 /// long polls.
 pub const INTERNAL_STREAMS_PER_CONNECTION_MAX: u32 = 4096;
 
+/// The most connections beyond `limits.connections`, which serve only administration.
+pub const RESERVED_CONNECTIONS_MAX: usize = 128;
+
+/// The most administrative calls beyond `limits.calls`.
+pub const RESERVED_CALLS_MAX: usize = 64;
+
 /// The most connections on the internal listener. Each pair of brokers needs only a few.
 pub const INTERNAL_CONNECTIONS_MAX: usize = 4096;
 
 /// HTTP/2 flow-control window of one stream in bytes.
-pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
 /// HTTP/2 flow-control window of one connection in bytes. It bounds the unread data that a client
-/// can send.
-pub const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
+/// can send. Only the data that really waits counts against `limits.client_bytes`.
+pub const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
-/// The HTTP/2 flow-control window of one stream between brokers. It is larger than a client's
-/// because one stream carries the entries of all partitions, possibly over a high-latency link.
+/// The HTTP/2 flow-control window of one stream between brokers. One stream carries the entries
+/// of all partitions, possibly over a high-latency link.
 pub const INTERNAL_STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
 /// The HTTP/2 flow-control window of one connection between brokers.
@@ -260,7 +272,7 @@ pub const HTTP_CONNECTIONS_MAX: usize = 64;
 /// The most replicas that get per-partition metrics.
 pub const METRICS_REPLICAS_MAX: usize = 4_000;
 
-/// The most consumer groups that get per-group metrics on one broker.
+/// The most consumer groups with a member count in one broker's metrics, unless more have members.
 pub const METRICS_GROUPS_MAX: usize = 1_000;
 
 /// The most `/metrics` responses in memory at once. They count towards the broker's base memory.
@@ -269,8 +281,8 @@ pub const METRICS_PAGES_MAX: usize = 2;
 /// How long a connection of the HTTP listener may last.
 pub const HTTP_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most (consumer group, partition) pairs for which one broker measures consumer lag.
-pub const LAG_PARTITIONS_MAX: usize = 10_000;
+/// The number of (consumer group, topic) pairs at which one broker measures no further group's lag.
+pub const LAG_SERIES_MAX: usize = 10_000;
 
 /// The timeout for receiving the headers of an HTTP request.
 pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,9 +7,10 @@ use std::fmt::Write;
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 
 use self::table::{Row, rows};
+use super::client_memory::{BUFFERED_CONNECTION_BYTES, CALL_BYTES, CONNECTION_BYTES};
 use super::memory::{
-    CALL_BYTES, COMPACT_BYTES, FETCH_COPIES, FETCH_STREAM_BYTES, IN_FLIGHT_COPIES, MEMORY_BASE,
-    OPEN_FILES_BASE, SUBSCRIPTIONS_BYTES, decompressed_bytes,
+    COMPACT_BYTES, FETCH_COPIES, IN_FLIGHT_COPIES, MEMORY_BASE, OPEN_FILES_BASE,
+    SUBSCRIPTIONS_BYTES, decompressed_bytes,
 };
 use super::*;
 use crate::config::{ByteSize, Config, RemoteConfig};
@@ -20,16 +21,20 @@ pub fn reference() -> String {
     let mut page = "# Broker limits
 
 Exceeding a limit has a defined result and does not harm the broker. Limits with a key are configurable;
-see `config.md`. The others are fixed by the protocol or the code. The limits on topics, names and clusters
-are defined in `tidelog-state`. This page is generated from the code.
+see `config.md`. The others are fixed by the protocol or the code.
+This page is generated from the code.
 
-| limit | value | key | when exceeded |
-|---|---|---|---|
+A limit with a label is shared by all clients. A broker that reaches it [reports that](runbook.md#a-broker-has-reached-a-limit)
+in its log, in `tidelog_limit_reached_total` and in `cluster health`.
+
+| limit | value | key | when exceeded | label |
+|---|---|---|---|---|
 "
     .to_owned();
-    for Row { name, value, key, beyond } in rows() {
+    for Row { name, value, key, beyond, limit } in rows() {
+        let label = limit.map(|limit| format!("`{}`", limit.label())).unwrap_or_default();
         let key = if key.is_empty() { String::new() } else { format!("`{key}`") };
-        writeln!(page, "| {name} | {value} | {key} | {beyond} |")
+        writeln!(page, "| {name} | {value} | {key} | {beyond} | {label} |")
             .expect("writing to a string cannot fail");
     }
     let size = |bytes: u64| ByteSize(bytes).to_string();
@@ -46,20 +51,22 @@ These limits bound a broker's memory. The maximum is the sum of:
 - `limits.receive_bytes` again for uncommitted messages, if the AMQP listener is on
 - `limits.fetch_bytes` again for fetch sessions, if the Kafka listener is on
 - `remote.cache`, and one object of up to {} for each of `remote.uploads`, if `remote.url` is set
-- an HTTP/2 window or Kafka buffers of {} for each of `limits.connections`
-- {} for each connection that a listener with TLS allows, including the internal one
-- {} for each of `limits.calls`, and {} for each of `limits.fetch_streams`
+- `limits.client_bytes`
 - {} for decompression, and {} for subscriptions
 - `storage.compact_keys` and {} for compaction
 - {} for each replica
 
-With the defaults and no replicas the sum is {}. Most of that is reached only if all connections fill their
-windows at once. The metric `tidelog_memory_bytes_max` reports the sum for the effective configuration.
-If a topic allows larger batches than the default, add one such batch per fetch stream. Queues add
+With the defaults and no replicas the sum is {}. The metric `tidelog_memory_bytes_max` reports the sum for the effective configuration.
+Each idempotent producer that a partition remembers adds about 150 bytes, and as much again on the leader. Queues add
 up to 400 bytes per leased, delayed or held-back record. The index adds up to 256MiB with 10,000,000 keys,
 if any topic has `key.index` or any queue has a deduplication window. Registered schemas add their size,
 and the parsed form of at most 8MiB of them. Mirrors add the memory for their sources' responses.
 Traffic between brokers is not included, because clients have no access to the internal listener.
+
+All clients share `limits.client_bytes`. A gRPC or Kafka connection takes {}, any other {}, and TLS adds {}.
+A gRPC call or stream takes {}. Data takes its size while it waits for the broker or for the client. A sixteenth is
+set aside for frames that are arriving. When the rest runs low, the broker stops reading ahead. When it is used up, the broker
+refuses everything but administration.
 
 ## Open files
 
@@ -72,15 +79,15 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
         size(MEMORY_BASE),
         size(UNFLUSHED_BYTES_MAX),
         size(RemoteConfig::OBJECT_BYTES_MAX),
-        size(CONNECTION_WINDOW_BYTES.into()),
-        size(tidelog_tls::CONNECTION_BYTES as u64),
-        size(CALL_BYTES),
-        size(FETCH_STREAM_BYTES),
         size(decompressed_bytes(&Config::default())),
         size(FETCH_COPIES * SUBSCRIPTIONS_BYTES),
         size(COMPACT_BYTES),
         size(MEMORY_PER_REPLICA),
         size(memory_bytes_max(&Config::default())),
+        size(CONNECTION_BYTES as u64),
+        size(BUFFERED_CONNECTION_BYTES as u64),
+        size(tidelog_tls::CONNECTION_BYTES as u64),
+        size(CALL_BYTES as u64),
         OPEN_FILES_BASE + HTTP_CONNECTIONS_MAX as u64,
     )
     .expect("writing to a string cannot fail");
@@ -91,6 +98,13 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
 mod tests {
     use super::*;
     use crate::docs_test::assert_page;
+
+    #[test]
+    fn every_limit_that_asks_for_a_retry_is_reported() {
+        for row in rows().filter(|row| row.beyond.contains("RESOURCE_EXHAUSTED")) {
+            assert!(row.limit.is_some(), "{}", row.name);
+        }
+    }
 
     #[test]
     fn generated_page_is_up_to_date() {

@@ -30,12 +30,21 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.one(&m::FETCHED_BYTES, core.fetched.used());
 
     core.kafka_counters().show(page, core.fetch_sessions());
+    page.one(&m::AMQP_CONNECTIONS, core.amqp_counters().connections());
+    page.many(&m::AMQP_REQUESTS, core.amqp_counters().requests());
+    page.one(&m::SQS_CONNECTIONS, core.sqs_counters().connections());
+    page.many(&m::SQS_REQUESTS, core.sqs_counters().requests());
 
     let software = &core.env.software;
     page.many(&m::BUILD_INFO, [([software.version(), software.commit()], 1)]);
     page.one(&m::READY, u8::from(core.not_ready().is_none()));
     page.one(&m::PANICS, crate::tasks::panics());
     page.one(&m::CALLS, c.calls.value());
+    page.many(
+        &m::LIMIT_REACHED,
+        core.limits.counts().map(|(limit, count)| ([limit.label()], count)),
+    );
+    page.one(&m::CLIENT_BYTES, core.client_memory().used());
     page.one(&m::RECEIVE_BYTES, core.receive_budget().used());
     let replicas = core.running().map_or(0, |cluster| cluster.hosted.all().len() as u64);
     let most = limits::total_memory_bytes_max(&core.config) + replicas * limits::MEMORY_PER_REPLICA;

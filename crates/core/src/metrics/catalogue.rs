@@ -109,6 +109,12 @@ families! {
         KAFKA_REQUESTS: Counter "tidelog_kafka_requests_total" ["api"], "Kafka requests, by API. Their records and errors count in the produce and fetch metrics.";
         KAFKA_REJECTED: Counter "tidelog_kafka_rejected_requests_total" [], "Kafka requests that were malformed, truncated, too large or unsupported. Each closed its connection.";
     }
+    "AMQP and SQS listeners" {
+        AMQP_CONNECTIONS: Gauge "tidelog_amqp_connections" [], "Open connections of AMQP clients.";
+        AMQP_REQUESTS: Counter "tidelog_amqp_requests_total" ["method"], "Methods that AMQP clients have sent after their handshake.";
+        SQS_CONNECTIONS: Gauge "tidelog_sqs_connections" [], "Open connections of SQS clients.";
+        SQS_REQUESTS: Counter "tidelog_sqs_requests_total" ["action"], "SQS requests, by action.";
+    }
     "TLS" {
         TLS_EXPIRY: Gauge "tidelog_tls_certificate_expiry_timestamp_seconds" ["listener"], "When the listener's certificate or a CA in its chain expires, whichever is first, in seconds since 1970. Listeners whose tls.mode is off have no TLS metrics.";
         TLS_RENEWAL: Gauge "tidelog_tls_certificate_renewal_timestamp_seconds" ["listener"], "When the first certificate of the listener's chain is due for renewal, in seconds since 1970. A certificate is due with a fifth of its lifetime left, but at most 30 days.";
@@ -131,7 +137,7 @@ families! {
         GROUP_LAG_RECORDS: Gauge "tidelog_group_lag_records" ["group", "topic"], "Retained records that the group has not committed, over all partitions with a committed offset. An upper bound for compacted topics.";
         GROUP_LAG_SECONDS: Gauge "tidelog_group_lag_seconds" ["group", "topic"], "Age of the oldest record that the group has not committed, across all partitions. 0 if the group has caught up.";
         GROUP_OVERRUN: Gauge "tidelog_group_partitions_overrun" ["group", "topic"], "Partitions in which records were deleted, by retention or a trim, before the group committed them.";
-        GROUP_PARTITIONS_UNKNOWN: Gauge "tidelog_group_partitions_unknown" [], "Partitions whose consumer lag is unknown, because their leader did not respond or the limit on measured partitions was reached.";
+        GROUP_PARTITIONS_UNKNOWN: Gauge "tidelog_group_partitions_unknown" [], "Partitions whose consumer lag is unknown, because their leader did not respond or the limit on measured groups was reached.";
     }
     "Transactions" {
         TRANSACTIONAL_IDS: Gauge "tidelog_transactional_ids" [], "Transactional ids that this broker coordinates.";
@@ -185,6 +191,8 @@ families! {
         BROKERS_ALIVE: Gauge "tidelog_brokers_alive" [], "Brokers that this broker can reach, including itself.";
         CALLS: Gauge "tidelog_calls" [], "In-flight client calls, including streams. Limited by limits.calls.";
         RECEIVE_BYTES: Gauge "tidelog_receive_bytes" [], "Bytes of partially received requests and large unsent responses. Limited by limits.receive_bytes.";
+        CLIENT_BYTES: Gauge "tidelog_client_bytes" [], "Memory that connections, calls and their buffers hold. Limited by limits.client_bytes.";
+        LIMIT_REACHED: Counter "tidelog_limit_reached_total" ["limit"], "How often the broker refused or delayed work because of a limit (docs/limits.md).";
         MEMORY_MAX: Gauge "tidelog_memory_bytes_max" [], "Upper bound on memory use with the current configuration and replicas (docs/limits.md).";
     }
     "Process" {

@@ -12,7 +12,9 @@ pub(super) fn show(page: &mut Page, core: &Core, cluster: &std::sync::Arc<Cluste
     let led = cluster.led_coordinators();
     let groups: Vec<_> = led.iter().flat_map(|led| led.coordinator.groups()).collect();
     page.one(&m::CONSUMER_GROUPS, groups.len());
-    let shown = groups.iter().take(limits::METRICS_GROUPS_MAX);
+    let (running, empty): (Vec<_>, Vec<_>) =
+        groups.iter().partition(|(_, group)| group.member_count() > 0);
+    let shown = running.iter().chain(&empty).take(limits::METRICS_GROUPS_MAX.max(running.len()));
     let members = shown.map(|(name, group)| ([name.as_str()], group.member_count()));
     page.many(&m::GROUP_MEMBERS, members);
 

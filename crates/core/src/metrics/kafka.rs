@@ -1,33 +1,27 @@
 //! The metrics of the Kafka listener. Records that Kafka clients write or read are counted in the
 //! broker's general produce and fetch metrics.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-
-use tidelog_types::sync::MutexExt;
-
 use super::catalogue as m;
 use super::page::Page;
-use crate::FetchSessions;
-use crate::counters::{Counter, Gauge, GaugeGuard};
+use crate::counters::{Counter, GaugeGuard};
+use crate::{FetchSessions, RequestCounters};
 
 /// The counters that the Kafka front end updates.
 #[derive(Debug, Default)]
 pub struct KafkaCounters {
-    connections: Arc<Gauge>,
-    requests: Mutex<BTreeMap<&'static str, u64>>,
+    requests: RequestCounters,
     rejected: Counter,
 }
 
 impl KafkaCounters {
     /// Counts a connection as open until the guard is dropped.
     pub fn open_connection(&self) -> GaugeGuard {
-        self.connections.count()
+        self.requests.open_connection()
     }
 
     /// Counts a request of the API with this name.
     pub fn count_request(&self, api: &'static str) {
-        *self.requests.locked().entry(api).or_default() += 1;
+        self.requests.count_request(api);
     }
 
     /// Counts a request that made the broker close its connection.
@@ -36,10 +30,9 @@ impl KafkaCounters {
     }
 
     pub(super) fn show(&self, page: &mut Page, sessions: &FetchSessions) {
-        let requests = self.requests.locked().clone();
-        page.one(&m::KAFKA_CONNECTIONS, self.connections.value());
+        page.one(&m::KAFKA_CONNECTIONS, self.requests.connections());
         page.one(&m::KAFKA_FETCH_SESSION_BYTES, sessions.memory.used());
-        page.many(&m::KAFKA_REQUESTS, requests.into_iter().map(|(api, count)| ([api], count)));
+        page.many(&m::KAFKA_REQUESTS, self.requests.requests());
         page.one(&m::KAFKA_REJECTED, self.rejected.value());
     }
 }

@@ -19,6 +19,7 @@ mod queues;
 #[cfg(test)]
 mod reference;
 mod remote;
+pub(crate) mod requests;
 mod security;
 mod tls;
 mod transactions;

@@ -99,6 +99,9 @@ pub(super) async fn change(
 
 /// Previews a command first, because the metadata log stores rejected commands too.
 pub(super) async fn propose(cluster: &Cluster, command: &Command) -> Result<(), Error> {
-    cluster.machine().dry_run(command, cluster.node.now()).map_err(rejected)?;
+    cluster
+        .machine()
+        .dry_run(command, cluster.node.now())
+        .map_err(|rejection| cluster.rejected(rejection))?;
     cluster.propose(command, Instant::now() + limits::ADMIN_TIMEOUT_DEFAULT).await.map(drop)
 }

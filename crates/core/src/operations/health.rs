@@ -113,6 +113,7 @@ struct Problems {
     queue_warnings: Vec<String>,
     mirror_warnings: Vec<String>,
     remote_warnings: Vec<String>,
+    limit_warnings: Vec<String>,
 }
 
 impl Problems {
@@ -129,6 +130,7 @@ impl Problems {
             queue_warnings,
             mirror_warnings: availability.mirror_warnings.clone(),
             remote_warnings: availability.remote_warnings.clone(),
+            limit_warnings: availability.limit_warnings.clone(),
             ..self
         }
     }
@@ -218,6 +220,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         queue_warnings: problems.queue_warnings,
         mirror_warnings: problems.mirror_warnings,
         remote_warnings: problems.remote_warnings,
+        limit_warnings: problems.limit_warnings,
         placement_warnings: super::placement::warnings(cluster),
         ..ClusterHealthResponse::default()
     }

@@ -21,8 +21,8 @@ use super::serving::serving_or_restoring;
 use super::{AppendError, Need, Serving, invalid_batch, serving};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::{BatchRules, Replica};
-use crate::request::{exhausted, task_failed};
-use crate::{Core, Reservation, limits};
+use crate::request::task_failed;
+use crate::{Budget, Core, Limit, Reservation, limits};
 
 /// A batch that has a memory reservation on the partition's leader, but is not validated yet.
 pub(crate) struct Reserved {
@@ -109,15 +109,16 @@ impl Reserved {
         let producer =
             info.map(|info| ProducerIdentity::new(info.producer_id, info.producer_epoch));
         require_feature_level(&cluster, codec)?;
-        let share = replica.share.reserve(batch.len());
-        let memory = share.and_then(|share| Some((share, core.in_flight.reserve(batch.len())?)));
-        let memory = memory.ok_or_else(|| {
-            core.counters.produce_throttled.add(1);
-            exhausted(
-                "too many bytes in flight for the broker or this partition \
-             (limits.in_flight_bytes): retry later",
-            )
-        })?;
+        let reserve = |budget: &Arc<Budget>, limit| {
+            budget.reserve(batch.len()).ok_or_else(|| {
+                core.counters.produce_throttled.add(1);
+                core.limits.refuse(limit)
+            })
+        };
+        let memory = (
+            reserve(&replica.share, Limit::PartitionBytes)?,
+            reserve(&core.in_flight, Limit::InFlightBytes)?,
+        );
         Ok(Self {
             cluster,
             replica,

@@ -15,8 +15,7 @@ use super::errors::append_error;
 use super::{Reserved, Writer, fresh_view, propose_error};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
-use crate::request::exhausted;
-use crate::{Core, Error};
+use crate::{Core, Error, Limit};
 
 /// The longest that an ack is delayed to enforce `limits.partition_rate_max`. A batch whose ack
 /// would have to wait longer is rejected. Rejecting keeps the rate limit effective however many
@@ -66,7 +65,7 @@ impl QueuedBatch {
         let timestamp_type = batch.view().timestamp_type();
         let info = batch.info();
         let records = batch.view().records_held();
-        let ack_at = apply_rate_limit(&replica, info.bytes as usize);
+        let ack_at = apply_rate_limit(core, &replica, info.bytes as usize);
         let ack_at = ack_at.inspect_err(|_| core.counters.produce_throttled.add(1))?;
         let pending = match (writer, base_offset) {
             (Writer::Mirror(revision), _) => partition.enqueue_mirrored(revision, batch, memory),
@@ -202,11 +201,16 @@ async fn confirm(
 
 /// Counts a batch against its partition's rate limit, and returns when its ack may be sent. The
 /// batch itself is written at once: the delayed ack slows down the producer's next batches.
-fn apply_rate_limit(replica: &Replica, bytes: usize) -> Result<Option<Instant>, Error> {
+fn apply_rate_limit(
+    core: &Core,
+    replica: &Replica,
+    bytes: usize,
+) -> Result<Option<Instant>, Error> {
     let Some(throttle) = &replica.throttle else { return Ok(None) };
     let (now, free_at) = (Instant::now(), throttle.free_at());
     if free_at > now + ACK_DELAY_MAX {
-        return Err(exhausted(
+        return Err(core.limits.refuse_with(
+            Limit::PartitionRate,
             "the partition's produce rate exceeds limits.partition_rate_max: retry later",
         ));
     }

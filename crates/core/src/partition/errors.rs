@@ -9,11 +9,11 @@ use tidelog_state::metadata::Machine;
 use tidelog_types::batch::{BatchError, Info};
 use tidelog_types::{ErrorCode, PartitionId, RaftGroupId, TopicId};
 
-use crate::Core;
 use crate::cluster::hosted::Replica;
 use crate::cluster::{Cluster, rejected};
 use crate::limits;
-use crate::request::{exhausted, topic_name};
+use crate::request::topic_name;
+use crate::{Core, Limit};
 
 /// The retry delay suggested to the producer when the leader is briefly unable to append.
 const LEADER_BUSY: Duration = Duration::from_millis(10);
@@ -83,9 +83,10 @@ pub(crate) fn propose_error(
     let name = || format!("{}/{}", topic_name(&cluster.machine(), group), group.partition);
     match err {
         ProposeError::NotLeader { .. } => cluster.not_leader(group),
-        ProposeError::Rejected(ErrorCode::ResourceExhausted) => {
-            exhausted(&format!("{} already tracks the maximum number of active producers", name()))
-        }
+        ProposeError::Rejected(ErrorCode::ResourceExhausted) => core.limits.refuse_with(
+            Limit::Producers,
+            &format!("{} already tracks the maximum number of active producers", name()),
+        ),
         ProposeError::Rejected(ErrorCode::PolicyViolation) => {
             read_only(&cluster.machine(), group.topic)
         }
@@ -93,7 +94,7 @@ pub(crate) fn propose_error(
         ProposeError::Retry => {
             Error::new(ErrorCode::LeaderNotAvailable, err.to_string()).with_retry_after(LEADER_BUSY)
         }
-        ProposeError::Overloaded => exhausted(&err.to_string()),
+        ProposeError::Overloaded => core.limits.refuse_with(Limit::WriteQueue, &err.to_string()),
         ProposeError::StorageFull => {
             let (broker, floor) = (core.config.broker().0, core.config.storage.free_min);
             let message = format!(

@@ -37,6 +37,7 @@ pub(crate) struct Availability {
     pub(crate) queue_warnings: Vec<String>,
     pub(crate) mirror_warnings: Vec<String>,
     pub(crate) remote_warnings: Vec<String>,
+    pub(crate) limit_warnings: Vec<String>,
 }
 
 impl Availability {
@@ -66,6 +67,7 @@ impl Availability {
         self.writable.extend(report.writable_groups.iter().filter_map(decode));
         self.queue_warnings.extend(report.queue_warnings);
         self.queue_warnings.truncate(queues::health::WARNINGS_MAX);
+        self.limit_warnings.extend(report.limit_warnings);
         self.remote_warnings.extend(report.remote_warnings);
         self.remote_warnings.truncate(tiering::health::WARNINGS_MAX);
         self.mirror_warnings.extend(report.mirror_warnings);
@@ -103,6 +105,7 @@ pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailability
     let mut report = ReportAvailabilityResponse {
         queue_warnings,
         mirror_warnings,
+        limit_warnings: core.limits.warnings(cluster.me.broker.0),
         remote_warnings: tiering::health::warnings(core, cluster),
         ..Default::default()
     };

@@ -1,6 +1,6 @@
 //! Limits how many calls of each class run at once.
 
-use crate::{Error, GaugeGuard, Session, limits};
+use crate::{Error, GaugeGuard, Limit, Session, limits};
 
 /// A class of calls that share a concurrency limit.
 #[derive(Clone, Copy, Debug)]
@@ -28,34 +28,22 @@ impl Session {
     pub(crate) fn admit(&self, class: Class) -> Result<GaugeGuard, Error> {
         let (counters, streams_max) =
             (&self.core.counters, self.core.config.limits.fetch_streams as usize);
-        let (gauge, max, what) = match class {
-            Class::Admin => (&counters.admin_calls, limits::ADMIN_CALLS_MAX, "admin calls"),
-            Class::Scrub => (&counters.scrub_calls, limits::SCRUB_CALLS_MAX, "scrubs"),
-            Class::Group => {
-                (&counters.group_calls, limits::GROUP_CALLS_MAX, "consumer group calls")
-            }
+        let (gauge, max, limit) = match class {
+            Class::Admin => (&counters.admin_calls, limits::ADMIN_CALLS_MAX, Limit::AdminCalls),
+            Class::Scrub => (&counters.scrub_calls, limits::SCRUB_CALLS_MAX, Limit::Scrubs),
+            Class::Group => (&counters.group_calls, limits::GROUP_CALLS_MAX, Limit::GroupCalls),
             Class::Subscription => {
-                (&counters.subscriptions, limits::SUBSCRIPTIONS_MAX, "subscriptions")
+                (&counters.subscriptions, limits::SUBSCRIPTIONS_MAX, Limit::Subscriptions)
             }
-            Class::Records => (
-                &counters.records_calls,
-                limits::RECORDS_CALLS_MAX,
-                "ProduceRecords and FetchRecords calls",
-            ),
-            Class::Keys => (&counters.key_calls, limits::KEY_CALLS_MAX, "KeyService calls"),
-            Class::GroupWait => (
-                &counters.group_waits,
-                limits::GROUP_WAITS_MAX,
-                "reads that wait for a consumer group",
-            ),
-            Class::Trace => (&counters.trace_calls, limits::TRACE_CALLS_MAX, "TraceEvent calls"),
-            Class::Schema => {
-                (&counters.schema_calls, limits::SCHEMA_CALLS_MAX, "schema registrations")
+            Class::Records => {
+                (&counters.records_calls, limits::RECORDS_CALLS_MAX, Limit::RecordsCalls)
             }
-            Class::Reader => {
-                (&counters.fetch_streams, streams_max, "fetch streams (limits.fetch_streams)")
-            }
+            Class::Keys => (&counters.key_calls, limits::KEY_CALLS_MAX, Limit::KeyCalls),
+            Class::GroupWait => (&counters.group_waits, limits::GROUP_WAITS_MAX, Limit::GroupWaits),
+            Class::Trace => (&counters.trace_calls, limits::TRACE_CALLS_MAX, Limit::TraceCalls),
+            Class::Schema => (&counters.schema_calls, limits::SCHEMA_CALLS_MAX, Limit::SchemaCalls),
+            Class::Reader => (&counters.fetch_streams, streams_max, Limit::FetchStreams),
         };
-        gauge.admit(max, what)
+        gauge.admit(max).ok_or_else(|| self.core.limits.refuse(limit))
     }
 }

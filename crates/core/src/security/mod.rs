@@ -79,6 +79,12 @@ pub(crate) struct Security {
 }
 
 impl Security {
+    pub(crate) fn new(limits: &Arc<crate::LimitLog>) -> Self {
+        let mut security = Self::default();
+        security.throttle.limits = Arc::clone(limits);
+        security
+    }
+
     /// Makes sessions use the latest tables that this broker has applied.
     pub(crate) fn update(&self, cluster: &Cluster) {
         // Read the metadata inside the closure, so that concurrent calls cannot go back in time.

@@ -80,8 +80,8 @@ impl ConnectionSlot {
             return Ok(usage);
         }
         let max = quota(core, user, QuotaKey::Connections).unwrap_or(u64::MAX);
-        let counted = usage.connections.admit(usize::try_from(max).unwrap_or(usize::MAX), "");
-        let counted = counted.map_err(|_| {
+        let counted = usage.connections.admit(usize::try_from(max).unwrap_or(usize::MAX));
+        let counted = counted.ok_or_else(|| {
             core.security.over_quota.add(1);
             exceeded(user, QuotaKey::Connections, RETRY_AFTER)
         })?;

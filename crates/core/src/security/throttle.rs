@@ -22,7 +22,7 @@ use crate::counters::Gauge;
 use crate::limits::{
     LOGIN_FAILURE_DELAY, LOGIN_HASH_INTERVAL, LOGIN_WAIT_MAX, LOGINS_MAX, LOGINS_PER_SOURCE_MAX,
 };
-use crate::{Environment, Error, GaugeGuard, exhausted};
+use crate::{Environment, Error, GaugeGuard, Limit, LimitLog};
 
 /// A queue of attempts. It holds the time before which the next attempt may not start.
 type Queue = Arc<tokio::sync::Mutex<Instant>>;
@@ -35,6 +35,7 @@ pub(crate) struct LoginThrottle {
     delayed_failures: Arc<Gauge>,
     /// One permit, so that hashing never takes more than one thread.
     hashing: Arc<Semaphore>,
+    pub(super) limits: Arc<LimitLog>,
 }
 
 /// The right to try one password. Dropping it counts as a failure, so a client gains nothing by
@@ -56,19 +57,25 @@ impl Default for LoginThrottle {
     fn default() -> Self {
         let (sources, attempts, delayed_failures) = Default::default();
         let (all_sources, hashing) = (Arc::new(Instant::now().into()), Arc::new(Semaphore::new(1)));
-        Self { sources, all_sources, attempts, delayed_failures, hashing }
+        Self { sources, all_sources, attempts, delayed_failures, hashing, limits: Arc::default() }
     }
 }
 
 impl LoginThrottle {
     /// Waits until `host` may try a password. Fails with a retriable error if its queue is too long.
     pub(super) async fn turn(&self, host: Option<IpAddr>) -> Result<Turn, Error> {
-        let busy = || exhausted("too many password logins from this address: retry later");
+        let busy = || {
+            self.limits.refuse_with(
+                Limit::Logins,
+                "too many password logins from this address: retry later",
+            )
+        };
         let queue = self.queue(host);
         if Arc::strong_count(&queue) > LOGINS_PER_SOURCE_MAX + 1 {
             return Err(busy());
         }
-        let _attempt = self.attempts.admit(LOGINS_MAX, "password logins")?;
+        let _attempt =
+            self.attempts.admit(LOGINS_MAX).ok_or_else(|| self.limits.refuse(Limit::Logins))?;
         let not_before = wait_in(queue, LOGIN_FAILURE_DELAY).await.ok_or_else(busy)?;
         Ok(Turn { not_before, _attempt })
     }
@@ -79,8 +86,9 @@ impl LoginThrottle {
         check: impl Future<Output = Result<Option<T>, Error>>,
     ) -> Result<Option<T>, Error> {
         let waited = wait_in(Arc::clone(&self.all_sources), LOGIN_HASH_INTERVAL).await;
-        let mut not_before =
-            waited.ok_or_else(|| exhausted("too many wrong passwords: retry later"))?;
+        let mut not_before = waited.ok_or_else(|| {
+            self.limits.refuse_with(Limit::Logins, "too many wrong passwords: retry later")
+        })?;
         Ok(check.await?.inspect(|_| *not_before = Instant::now()))
     }
 
@@ -108,15 +116,15 @@ impl LoginThrottle {
         let permit = Arc::clone(&self.hashing).acquire_owned().await;
         // The work continues if the caller is cancelled, so it keeps the permit.
         let hashed = env.blocking(move || (run_at_low_priority(work), permit).0).await;
-        hashed
-            .and_then(|result| result)
-            .map_err(|err| exhausted(&format!("cannot hash the password: {err}")))
+        hashed.and_then(|result| result).map_err(|err| {
+            self.limits.refuse_with(Limit::Logins, &format!("cannot hash the password: {err}"))
+        })
     }
 
     /// Delays the answer to a failed login, so that a misconfigured client doesn't retry in a tight
     /// loop. Skips the delay if too many answers are waiting.
     pub(super) async fn delay_failure(&self) {
-        if let Ok(_delayed) = self.delayed_failures.admit(LOGINS_MAX, "failed logins") {
+        if let Some(_delayed) = self.delayed_failures.admit(LOGINS_MAX) {
             sleep(LOGIN_FAILURE_DELAY).await;
         }
     }

@@ -249,14 +249,14 @@ impl TopicChanges<'_> {
         cluster: &Cluster,
         command: &Command,
     ) -> Result<(Outcome, Vec<ScopedConfig>), Error> {
-        // A preview copies the metadata. Take turns and yield, so that a round of changes neither
-        // holds many copies nor keeps this thread from other tasks.
+        // Take turns and yield, so that a round of changes does not keep this thread from other tasks.
         let _turn = self.turn.acquire().await;
         yield_now().await;
         let machine = cluster.machine();
         machine.admit(command).map_err(rejected)?;
-        let (outcome, preview) =
-            machine.preview(command, self.session.core.now()).map_err(rejected)?;
+        let (outcome, preview) = machine
+            .preview(command, self.session.core.now())
+            .map_err(|rejection| cluster.rejected(rejection))?;
         let (Command::CreateTopic { topic, .. }
         | Command::AddPartitions { topic, .. }
         | Command::CreateAssigned { topic, .. }) = command

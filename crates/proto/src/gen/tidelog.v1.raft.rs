@@ -859,6 +859,9 @@ pub struct ReportAvailabilityResponse {
     /// The same for tiered storage.
     #[prost(string, repeated, tag = "5")]
     pub remote_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The limits that this broker has reached recently.
+    #[prost(string, repeated, tag = "6")]
+    pub limit_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// TornTailWait is a replica that discarded an incomplete write, and waits for other voters to tell
 /// whether that write was committed.

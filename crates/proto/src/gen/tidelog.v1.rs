@@ -669,6 +669,9 @@ pub struct ClusterHealthResponse {
     /// `status`.
     #[prost(string, repeated, tag = "22")]
     pub remote_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The limits that brokers have reached in the last five minutes. They don't affect `status`.
+    #[prost(string, repeated, tag = "23")]
+    pub limit_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// BrokerReplacement is the state of a broker that has lost its disk.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

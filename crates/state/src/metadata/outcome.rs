@@ -107,6 +107,14 @@ pub struct Rejection {
 }
 
 impl Rejection {
+    /// Whether a table of the state machine is full. The wording decides, because the encoding of a
+    /// rejection is fixed, and these rejections share their codes with invalid requests.
+    #[must_use]
+    pub fn is_at_limit(&self) -> bool {
+        matches!(self.code, ErrorCode::GroupMaxSizeReached | ErrorCode::ResourceExhausted)
+            || [" its limit of ", " the limit is "].iter().any(|words| self.message.contains(words))
+    }
+
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::FutureExt;
 use tidelog_amqp::{Method, Payload, ReplyCode};
 use tidelog_core::limits::{self, Backoff};
-use tidelog_core::{Error, Reservation};
+use tidelog_core::{Error, Limit, Reservation};
 use tidelog_types::ErrorCode;
 use tokio::time::Instant;
 
@@ -246,10 +246,10 @@ pub(super) async fn grow_share(
         return Ok(());
     }
     cx.finish_publishes().await;
-    reservation
-        .grow(bytes)
-        .then_some(())
-        .ok_or_else(|| Fault::new(ReplyCode::ResourceError, exceeded))
+    reservation.grow(bytes).then_some(()).ok_or_else(|| {
+        cx.core.limits().report(Limit::ReceiveBytes, Some(exceeded));
+        Fault::new(ReplyCode::ResourceError, exceeded)
+    })
 }
 
 /// Waits for memory. The broker does not read meanwhile, which slows the client down.
@@ -257,8 +257,10 @@ async fn reserve(cx: &mut Context, memory: &mut Memory, bytes: usize) -> Result<
     grow_share(cx, &mut memory.of_connection, bytes, SHARE_EXCEEDED).await?;
     let mut waiting = None;
     while !memory.of_broker.grow(bytes) {
-        let (backoff, deadline) = waiting
-            .get_or_insert_with(|| (Backoff::default(), Instant::now() + limits::MESSAGE_TIMEOUT));
+        let (backoff, deadline) = waiting.get_or_insert_with(|| {
+            cx.core.limits().report(Limit::ReceiveBytes, None);
+            (Backoff::default(), Instant::now() + limits::MESSAGE_TIMEOUT)
+        });
         // The connection's own pending publishes may hold the memory.
         cx.finish_publishes().await;
         if !backoff.wait(*deadline).await {

@@ -12,7 +12,7 @@ use axum::response::IntoResponse;
 use futures_util::stream::{StreamExt, poll_fn};
 use memchr::memmem::Finder;
 use serde_json::{Value, json};
-use tidelog_core::{Error, exhausted};
+use tidelog_core::{Error, Limit};
 use tidelog_proto::v1::{Isolation, Record};
 use tidelog_types::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -106,7 +106,12 @@ impl Filter {
 
 /// Starts a scan of `unread`. A tail extends those ranges as records arrive.
 pub(in crate::console) fn start(call: &Call, mode: Mode, unread: Ranges) -> Outcome {
-    let busy = |_| exhausted("too many searches and live tails on this broker: retry later");
+    let busy = |_| {
+        call.console.core.limits().refuse_with(
+            Limit::Console,
+            "too many searches and live tails on this broker: retry later",
+        )
+    };
     let scan = Scan {
         _permit: call.console.scans.clone().try_acquire_owned().map_err(busy)?,
         call: Call { body: bytes::Bytes::new(), ..call.clone() },

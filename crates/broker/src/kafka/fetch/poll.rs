@@ -49,7 +49,7 @@ impl Poll {
     pub(super) async fn run_full(&mut self, cx: &Context, request: &FetchRequest) {
         self.open(cx, PartitionKey::all_of(&request.topics)).await;
         loop {
-            self.read().await;
+            self.read(cx).await;
             if self.is_complete() || self.slots.is_empty() {
                 return;
             }
@@ -62,7 +62,7 @@ impl Poll {
     pub(super) async fn run_incremental(&mut self, cx: &Context, session: &mut FetchSession) {
         loop {
             self.open(cx, session.take_due()).await;
-            self.read().await;
+            self.read(cx).await;
             if self.is_complete() || (self.slots.is_empty() && !session.has_idle()) {
                 return;
             }
@@ -96,7 +96,8 @@ impl Poll {
 
     /// Reads the available batches from each partition, in turn. Only the first batch of
     /// the response may exceed a size limit, so that the consumer always makes progress (KIP-74).
-    async fn read(&mut self) {
+    async fn read(&mut self, cx: &Context) {
+        self.bytes_max = self.bytes_max.min(cx.core.fetch_share());
         for slot in self.slots.iter_mut().filter(|slot| slot.read_replica.is_none()) {
             while let Ok(reader) = &mut slot.reader {
                 let response_left = self.bytes_max.saturating_sub(self.bytes);

@@ -190,6 +190,7 @@ impl From<Health> for HealthView {
                 health.queue_warnings,
                 health.mirror_warnings,
                 health.remote_warnings,
+                health.limit_warnings,
                 health.placement_warnings,
             ]
             .concat(),

@@ -25,10 +25,10 @@ pub(super) fn inspect(config: &Settings) -> [Finding; 2] {
         &cgroup_limits(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default()),
     );
     let memory_max = total_memory_bytes_max(config) + REPLICAS * MEMORY_PER_REPLICA;
-    [
-        judge_files(files, open_files_max(config, REPLICAS), config.limits.connections),
-        judge_memory(memory, memory_max),
-    ]
+    // Connections get at most half of the limit.
+    let files_needed =
+        open_files_max(config, REPLICAS).max(2 * u64::from(config.limits.connections));
+    [judge_files(files, files_needed, config.limits.connections), judge_memory(memory, memory_max)]
 }
 
 fn judge_files(allowed: Option<u64>, wanted: u64, connections: u32) -> Finding {
@@ -40,7 +40,7 @@ fn judge_files(allowed: Option<u64>, wanted: u64, connections: u32) -> Finding {
             format!("the limit is {allowed} open files, but {wanted} are needed for {what}"),
             format!(
                 "raise the limit to {wanted} (LimitNOFILE= in systemd, or ulimit -n), or lower \
-                 limits.connections; otherwise the broker closes and reopens idle log files"
+                 limits.connections; otherwise the broker takes fewer connections, or reopens log files"
             ),
         ),
         Some(allowed) => Finding::ok(
@@ -85,8 +85,8 @@ fn judge_memory(available: Option<u64>, at_most: u64) -> Finding {
         true => Finding::warn(
             MEMORY,
             seen,
-            "the broker may be OOM-killed under full load: lower limits.connections (2MiB per \
-             connection) or other limits (see docs/limits.md)",
+            "the broker may be OOM-killed under full load: lower limits.client_bytes \
+             or other limits (see docs/limits.md)",
         ),
         false => Finding::ok(MEMORY, seen),
     }
@@ -128,6 +128,7 @@ mod tests {
     #[test]
     fn larger_limits_want_more() {
         let mut config = Settings::default();
+        config.limits.connections = 256;
         let wanted = |config: &Settings| inspect(config).map(|finding| finding.seen);
         let before = wanted(&config);
         config.limits.connections *= 2;

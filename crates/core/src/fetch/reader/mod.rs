@@ -30,7 +30,7 @@ use crate::request::{PartitionRef, invalid};
 use crate::security::call_limits::Class;
 use crate::security::quotas::RECHECK_INTERVAL;
 use crate::security::revocation::AccessWatch;
-use crate::{Error, GaugeGuard, Reservation, Session};
+use crate::{Error, GaugeGuard, Limit, Reservation, Session, limits};
 
 /// The number of bytes that one read may always take, even if the fetch memory budget is exhausted,
 /// so that every consumer makes progress.
@@ -337,7 +337,11 @@ impl Reader {
             return Err(self.for_consumer(error));
         }
         self.held_until = self.log.throttled_until(self.next).max(self.over_quota_until());
-        let may_read = bytes_wanted > 0 && self.next < self.readable() && self.held_until.is_none();
+        let wants_read = bytes_wanted > 0 && self.next < self.readable();
+        if wants_read {
+            self.held_until = self.held_until.or_else(|| self.out_of_memory_until());
+        }
+        let may_read = wants_read && self.held_until.is_none();
         self.awaits_download = may_read && self.log.partition.download(self.next).is_some();
         if !may_read || self.awaits_download {
             return Ok(None);
@@ -355,6 +359,16 @@ impl Reader {
         let records = self.log.partition.write_state().gaps.records_in(offset..next);
         self.advance(next, fetched.batches.len(), records, bytes);
         Ok(Some(fetched))
+    }
+
+    /// A read beyond the fetch budget takes the clients' shared memory, and waits while that is low.
+    fn out_of_memory_until(&self) -> Option<Instant> {
+        let core = &self.session.core;
+        if !core.fetched.is_exhausted() || !core.client_memory().is_low() {
+            return None;
+        }
+        core.limits.report(Limit::FetchBytes, None);
+        Some(Instant::now() + limits::RETRY_AFTER)
     }
 
     fn over_quota_until(&self) -> Option<Instant> {

@@ -14,7 +14,7 @@ use super::handle::worker_of;
 use super::{Access, QueueHandle, Response};
 use crate::queues::relay::Target;
 use crate::queues::{Credit, Held, Holder, ReceiveOptions};
-use crate::{Error, GaugeGuard, Reservation, limits};
+use crate::{Error, GaugeGuard, Limit, Reservation, limits};
 
 /// How long one request for records waits at the leader.
 const WAIT: Duration = Duration::from_secs(30);
@@ -87,8 +87,11 @@ impl QueueHandle {
         Box::pin(async move {
             self.authorize(Access::Work)?;
             let core = &self.target.core;
-            let _counted =
-                core.queues.consumers.admit(limits::QUEUE_CONSUMERS_MAX, "queue consumers")?;
+            let _counted = core
+                .queues
+                .consumers
+                .admit(limits::QUEUE_CONSUMERS_MAX)
+                .ok_or_else(|| core.limits.refuse(Limit::QueueConsumers))?;
             // Ids sort by age, so that a new leader restores the order of the consumers.
             let id = (core.now().0.cast_unsigned() << 20 | (core.env.node.entropy)() >> 44).max(1);
             let running = Running { handle: self.clone(), id, holder, options, events, _counted };

@@ -210,7 +210,10 @@ impl Queues {
             ((session.core.env.node.entropy)() as u32, cluster.dead_brokers());
         // Keep an invalid topic out of the metadata log.
         if tidelog_types::TopicName::new(&new.topic).is_err() || new.partitions.is_some() {
-            cluster.machine().dry_run(&topic.command(id), session.core.now()).map_err(rejected)?;
+            cluster
+                .machine()
+                .dry_run(&topic.command(id), session.core.now())
+                .map_err(|rejection| cluster.rejected(rejection))?;
         }
         session
             .wait_for_quota(QuotaKey::CreationRate, Instant::now() + limits::QUOTA_WAIT_MAX)

@@ -21,10 +21,10 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 pub(crate) use self::event::{Event, EventKind};
-use crate::Core;
 use crate::config::AuthorizationMode;
 use crate::counters::Counter;
 use crate::limits::AUDIT_QUEUE_BYTES_MAX;
+use crate::{Core, Limit};
 
 /// How many different failures are reported per minute. Further ones are only counted by kind.
 const REPEATS_MAX: usize = 1_000;
@@ -67,6 +67,7 @@ impl Audit {
             self.queued.notify_one();
         } else {
             self.lost.add(1);
+            core.limits.report(Limit::AuditQueue, None);
             warn!(event = json, "the audit queue is full");
         }
     }

@@ -10,8 +10,9 @@ use std::time::Duration;
 use tidelog_state::group::{Command, GROUPS_MAX, Group, Idle, KafkaCommand};
 use tidelog_types::{FeatureLevel, GroupName};
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::info;
 
+use crate::Limit;
 use crate::coordinator::LocalCoordinator;
 
 /// The retention is counted in at least this many intervals. Each costs one command per abandoned
@@ -24,9 +25,6 @@ const INTERVAL_MAX: Duration = Duration::from_secs(60 * 60);
 /// The most commands per check, so that many abandoned groups cannot delay the expiry of members.
 const COMMANDS_MAX: usize = 256;
 
-/// How often the leader warns that its coordinator is full.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
 /// The timers of one coordinator's abandoned groups, in one term.
 #[derive(Debug)]
 pub(crate) struct Retention {
@@ -35,8 +33,6 @@ pub(crate) struct Retention {
     timers: BTreeMap<GroupName, Timer>,
     /// The same timers, by their ends.
     queue: BTreeSet<(Instant, GroupName)>,
-    /// When the leader last warned that the coordinator is full.
-    warned: Option<Instant>,
 }
 
 /// One interval of an abandoned group.
@@ -51,7 +47,7 @@ struct Timer {
 
 impl Retention {
     pub(crate) const fn new(time: Duration) -> Self {
-        Self { time, timers: BTreeMap::new(), queue: BTreeSet::new(), warned: None }
+        Self { time, timers: BTreeMap::new(), queue: BTreeSet::new() }
     }
 
     /// Starts, keeps or stops the timer of a group that has changed.
@@ -75,28 +71,17 @@ impl Retention {
     }
 
     /// The commands that count the idle time of the coordinator's groups, and expire their offsets.
-    pub(crate) fn commands(&mut self, led: &LocalCoordinator) -> Vec<Command> {
-        if led.coordinator.group_count() >= GROUPS_MAX && self.take_warning() {
-            warn!(
-                coordinator = %led.coordinator.id(),
-                limit = GROUPS_MAX,
-                "the coordinator is full and refuses new groups: delete unused groups, or set kafka.offsets_retention"
-            );
+    pub(crate) fn commands(&self, led: &LocalCoordinator) -> Vec<Command> {
+        if led.coordinator.group_count() >= GROUPS_MAX {
+            led.cluster
+                .limits
+                .report(Limit::Groups, Some("the coordinator is full and refuses new groups"));
         }
         if led.cluster.machine().feature_level() >= FeatureLevel::PRIORITIES {
             self.due()
         } else {
             Vec::new()
         }
-    }
-
-    /// Whether to warn now.
-    fn take_warning(&mut self) -> bool {
-        let is_due = self.warned.is_none_or(|warned| warned.elapsed() >= WARNING_INTERVAL);
-        if is_due {
-            self.warned = Some(Instant::now());
-        }
-        is_due
     }
 
     /// The commands for the timers that have run out. A timer stays due until its group changes.

@@ -1,5 +1,7 @@
 //! The limits of topics, consumer groups, transactions and monitoring.
 
+use tidelog_state::group::{GROUPS_MAX, MEMBERS_MAX};
+use tidelog_state::metadata::{PARTITIONS_MAX, TOPICS_MAX};
 use tidelog_state::partition::OPEN_TRANSACTIONS_MAX;
 use tidelog_state::transaction::{IDS_MAX, PARTICIPANTS_MAX};
 
@@ -8,6 +10,14 @@ use crate::limits::*;
 
 pub(super) fn rows() -> Vec<Row> {
     vec![
+        row("topics in a cluster", TOPICS_MAX.to_string(), "`RESOURCE_EXHAUSTED`")
+            .reported(Limit::Metadata),
+        row("partitions in a cluster", PARTITIONS_MAX.to_string(), "`INVALID_PARTITIONS`")
+            .reported(Limit::Metadata),
+        row("consumer groups per coordinator", GROUPS_MAX.to_string(), "`GROUP_MAX_SIZE_REACHED`")
+            .reported(Limit::Groups),
+        row("members of a consumer group", MEMBERS_MAX.to_string(), "`GROUP_MAX_SIZE_REACHED`")
+            .reported(Limit::Groups),
         row("topics per `DescribeTopics`", DESCRIBE_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
         row("default page size of `ListTopics`", LIST_TOPICS_DEFAULT.to_string(), "more pages"),
         row("page size of `ListTopics`", LIST_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
@@ -51,7 +61,8 @@ pub(super) fn rows() -> Vec<Row> {
             "open transactions per partition",
             OPEN_TRANSACTIONS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED`",
-        ),
+        )
+        .reported(Limit::Producers),
         row(
             "transactional ids per coordinator",
             IDS_MAX.to_string(),
@@ -71,7 +82,8 @@ pub(super) fn rows() -> Vec<Row> {
             "concurrent `GroupService` calls",
             GROUP_CALLS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::GroupCalls),
         row(
             "records that a client may allow a subscription to send ahead (flow-control credit)",
             SUBSCRIBE_CREDIT_MAX.to_string(),
@@ -81,7 +93,8 @@ pub(super) fn rows() -> Vec<Row> {
             "concurrent subscriptions",
             SUBSCRIPTIONS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::Subscriptions),
         row(
             "time to send the first message of a subscription",
             time(SUBSCRIBE_OPEN_TIMEOUT),
@@ -106,33 +119,37 @@ pub(super) fn rows() -> Vec<Row> {
             "concurrent `AdminService` calls",
             ADMIN_CALLS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::AdminCalls),
         row(
             "concurrent `ScrubPartition` calls",
             SCRUB_CALLS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::Scrubs),
         row(
             "connections on the HTTP listener",
             HTTP_CONNECTIONS_MAX.to_string(),
             "new connections wait in the listen backlog",
-        ),
+        )
+        .reported(Limit::HttpConnections),
         row(
             "replicas with per-partition metrics",
             METRICS_REPLICAS_MAX.to_string(),
             "`tidelog_replicas_unshown` counts the rest",
         ),
         row(
-            "consumer groups with per-group metrics, per broker",
+            "consumer groups with `tidelog_group_members`, unless more have members",
             METRICS_GROUPS_MAX.to_string(),
             "`tidelog_consumer_groups` still counts all groups",
         ),
         row("concurrent metrics scrapes", METRICS_PAGES_MAX.to_string(), "others wait"),
         row(
-            "(consumer group, partition) pairs whose lag one broker measures",
-            LAG_PARTITIONS_MAX.to_string(),
+            "(consumer group, topic) pairs whose lag one broker measures, running groups first",
+            LAG_SERIES_MAX.to_string(),
             "`tidelog_group_partitions_unknown` counts the rest",
-        ),
+        )
+        .reported(Limit::LagSeries),
         row(
             "lifetime of an HTTP connection",
             time(HTTP_CONNECTION_TIMEOUT),

@@ -31,7 +31,8 @@ pub(super) fn rows() -> Vec<Row> {
             "partitions in all Kafka fetch sessions",
             format!("one per {} of `limits.fetch_bytes`", size(FETCH_SESSION_PARTITION_BYTES)),
             "the client fetches without a session",
-        ),
+        )
+        .reported(Limit::FetchSessions),
         row(
             "invalid records named per batch in a Kafka produce response",
             RECORD_ERRORS_MAX.to_string(),
@@ -76,26 +77,30 @@ pub(super) fn rows() -> Vec<Row> {
             "wait of a password login for earlier ones",
             time(LOGIN_WAIT_MAX),
             "`RESOURCE_EXHAUSTED`; a Kafka connection is closed",
-        ),
+        )
+        .reported(Limit::Logins),
         row(
             "gRPC health checks and reflection calls at once, with `enforce`",
             OPEN_CALLS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED`",
-        ),
+        )
+        .reported(Limit::OpenCalls),
         row(
             "waiting password logins",
             LOGINS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED`; a Kafka connection is closed",
-        ),
+        )
+        .reported(Limit::Logins),
         row(
             "waiting password logins per address",
             LOGINS_PER_SOURCE_MAX.to_string(),
             "`RESOURCE_EXHAUSTED`; a Kafka connection is closed",
-        ),
-        row("users", USERS_MAX.to_string(), "`INVALID_REQUEST`"),
-        row("API tokens", TOKENS_MAX.to_string(), "`INVALID_REQUEST`"),
-        row("ACLs", ACLS_MAX.to_string(), "`INVALID_REQUEST`"),
-        row("quotas", QUOTAS_MAX.to_string(), "`INVALID_REQUEST`"),
+        )
+        .reported(Limit::Logins),
+        row("users", USERS_MAX.to_string(), "`INVALID_REQUEST`").reported(Limit::Metadata),
+        row("API tokens", TOKENS_MAX.to_string(), "`INVALID_REQUEST`").reported(Limit::Metadata),
+        row("ACLs", ACLS_MAX.to_string(), "`INVALID_REQUEST`").reported(Limit::Metadata),
+        row("quotas", QUOTAS_MAX.to_string(), "`INVALID_REQUEST`").reported(Limit::Metadata),
         row(
             "ACLs, quotas or passwords changed in one call",
             SECURITY_CHANGES_MAX.to_string(),
@@ -110,7 +115,8 @@ pub(super) fn rows() -> Vec<Row> {
             "audit events waiting to be written",
             size(AUDIT_QUEUE_BYTES_MAX),
             "events go to the broker's log",
-        ),
+        )
+        .reported(Limit::AuditQueue),
         row("retry delay suggested to rejected clients", time(RETRY_AFTER), ""),
     ]
 }

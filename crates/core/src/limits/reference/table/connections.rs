@@ -14,43 +14,62 @@ pub(super) fn rows() -> Vec<Row> {
             limits.in_flight_bytes.to_string(),
             "limits.in_flight_bytes",
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::InFlightBytes),
         keyed(
             "bytes of batches waiting for an ack, per partition",
             limits.in_flight_bytes_per_partition.to_string(),
             "limits.in_flight_bytes_per_partition",
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::PartitionBytes),
         keyed(
             "bytes read for consumers but not sent yet",
             limits.fetch_bytes.to_string(),
             "limits.fetch_bytes",
-            "smaller responses",
-        ),
+            "smaller responses, which wait if `limits.client_bytes` is low too",
+        )
+        .reported(Limit::FetchBytes),
         keyed(
             "bytes of partially received requests and large unsent responses",
             limits.receive_bytes.to_string(),
             "limits.receive_bytes",
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::ReceiveBytes),
         keyed(
             "client connections",
             limits.connections.to_string(),
             "limits.connections",
-            "new connections wait in the listen backlog",
+            "`RESOURCE_EXHAUSTED` for gRPC; other connections are closed",
+        )
+        .reported(Limit::Connections),
+        row(
+            "further connections, only for administration and the console",
+            format!("a quarter as many, at most {RESERVED_CONNECTIONS_MAX}"),
+            "the oldest is closed",
         ),
+        keyed(
+            "memory of connections, calls and their buffers",
+            size(crate::limits::memory::default_client_bytes(&Config::default()) as usize),
+            "limits.client_bytes",
+            "`RESOURCE_EXHAUSTED`, or the connection is closed or read later",
+        )
+        .reported(Limit::ClientBytes),
         keyed(
             "concurrent client calls, including streams",
             limits.calls.to_string(),
             "limits.calls",
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::Calls),
         keyed(
             "open fetch streams",
             limits.fetch_streams.to_string(),
             "limits.fetch_streams",
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::FetchStreams),
         row(
             "size of a record batch, regardless of topic config",
             size(BATCH_BYTES_MAX),
@@ -72,7 +91,8 @@ pub(super) fn rows() -> Vec<Row> {
             "concurrent calls per client connection",
             STREAMS_PER_CONNECTION_MAX.to_string(),
             "HTTP/2 makes the client wait",
-        ),
+        )
+        .reported(Limit::CallsPerConnection),
         row(
             "concurrent calls per connection between brokers",
             INTERNAL_STREAMS_PER_CONNECTION_MAX.to_string(),
@@ -82,7 +102,8 @@ pub(super) fn rows() -> Vec<Row> {
             "connections on the internal listener",
             INTERNAL_CONNECTIONS_MAX.to_string(),
             "new connections wait in the listen backlog",
-        ),
+        )
+        .reported(Limit::InternalConnections),
         row(
             "HTTP/2 window of a stream",
             size(STREAM_WINDOW_BYTES as usize),

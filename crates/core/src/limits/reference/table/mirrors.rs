@@ -9,7 +9,7 @@ use crate::limits::*;
 pub(super) fn rows() -> Vec<Row> {
     const REPORTED: &str = "`mirror status` names the cause";
     vec![
-        row("mirrors", MIRRORS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("mirrors", MIRRORS_MAX.to_string(), "`INVALID_REQUEST`").reported(Limit::Metadata),
         row("brokers of a mirror's source", MIRROR_SOURCE_BROKERS_MAX.to_string(), REPORTED),
         row("size of a source's response", size(MIRROR_RESPONSE_BYTES_MAX), REPORTED),
         row(

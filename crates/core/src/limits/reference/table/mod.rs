@@ -11,12 +11,21 @@ mod records;
 use std::time::Duration;
 
 use crate::config::{ByteSize, Span};
+use crate::limits::Limit;
 
 pub(super) struct Row {
     pub(super) name: &'static str,
     pub(super) value: String,
     pub(super) key: &'static str,
     pub(super) beyond: &'static str,
+    pub(super) limit: Option<Limit>,
+}
+
+impl Row {
+    /// Marks the limit as one that the broker reports.
+    fn reported(self, limit: Limit) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
 }
 
 pub(super) fn rows() -> impl Iterator<Item = Row> {
@@ -40,7 +49,7 @@ const fn row(name: &'static str, value: String, beyond: &'static str) -> Row {
 
 /// A limit with a config key.
 const fn keyed(name: &'static str, value: String, key: &'static str, beyond: &'static str) -> Row {
-    Row { name, value, key, beyond }
+    Row { name, value, key, beyond, limit: None }
 }
 
 fn size(bytes: usize) -> String {

@@ -10,10 +10,14 @@ use crate::limits::*;
 
 pub(super) fn rows() -> Vec<Row> {
     vec![
-        row("queues in a cluster", QUEUES_MAX.to_string(), "`INVALID_REQUEST`"),
-        row("queues on one topic", QUEUES_PER_TOPIC_MAX.to_string(), "`INVALID_REQUEST`"),
-        row("AMQP exchanges in a cluster", EXCHANGES_MAX.to_string(), "the channel is closed"),
-        row("AMQP bindings in a cluster", BINDINGS_MAX.to_string(), "the channel is closed"),
+        row("queues in a cluster", QUEUES_MAX.to_string(), "`INVALID_REQUEST`")
+            .reported(Limit::Metadata),
+        row("queues on one topic", QUEUES_PER_TOPIC_MAX.to_string(), "`INVALID_REQUEST`")
+            .reported(Limit::Metadata),
+        row("AMQP exchanges in a cluster", EXCHANGES_MAX.to_string(), "the channel is closed")
+            .reported(Limit::Metadata),
+        row("AMQP bindings in a cluster", BINDINGS_MAX.to_string(), "the channel is closed")
+            .reported(Limit::Metadata),
         row("size of an AMQP message body", size(AMQP_BODY_BYTES_MAX), "the channel is closed"),
         row("keys in `CC` and `BCC`", EXTRA_KEYS_MAX.to_string(), "the channel is closed"),
         row("words in those keys", EXTRA_KEY_WORDS_MAX.to_string(), "the channel is closed"),
@@ -21,17 +25,20 @@ pub(super) fn rows() -> Vec<Row> {
             "uncommitted AMQP messages of a broker",
             "`limits.receive_bytes`, apart from other requests".to_owned(),
             "the connection is closed",
-        ),
+        )
+        .reported(Limit::ReceiveBytes),
         row(
             "uncommitted AMQP messages of one user, with ACLs enforced",
             "half of `limits.receive_bytes`".to_owned(),
             "the connection is closed",
-        ),
+        )
+        .reported(Limit::ReceiveBytes),
         row(
             "unfinished and uncommitted messages of one AMQP connection",
             "half of `limits.receive_bytes`".to_owned(),
             "the connection is closed",
-        ),
+        )
+        .reported(Limit::ReceiveBytes),
         row(
             "size of an SQS request that sends no message",
             size(SQS_CONTROL_BYTES_MAX),
@@ -67,6 +74,7 @@ pub(super) fn rows() -> Vec<Row> {
             "AMQP consumers and `Work` streams",
             QUEUE_CONSUMERS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED`",
-        ),
+        )
+        .reported(Limit::QueueConsumers),
     ]
 }

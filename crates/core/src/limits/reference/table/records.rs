@@ -8,6 +8,25 @@ use crate::limits::*;
 
 pub(super) fn rows() -> Vec<Row> {
     vec![
+        keyed(
+            "produce rate of a partition",
+            "none".to_owned(),
+            "limits.partition_rate_max",
+            "delayed acks, then `RESOURCE_EXHAUSTED`",
+        )
+        .reported(Limit::PartitionRate),
+        row(
+            "entries that wait for a slow disk",
+            size(tidelog_log::cache::UNFLUSHED_BYTES_MAX as usize),
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        )
+        .reported(Limit::WriteQueue),
+        row(
+            "producers that wrote to a partition in the last 10 minutes",
+            tidelog_state::partition::PRODUCERS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED` for a new producer",
+        )
+        .reported(Limit::Producers),
         row(
             "unacknowledged batches per produce stream",
             PRODUCE_STREAM_BATCHES_MAX.to_string(),
@@ -114,6 +133,7 @@ pub(super) fn rows() -> Vec<Row> {
             "concurrent `ProduceRecords` and `FetchRecords` calls",
             RECORDS_CALLS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED` with a retry delay",
-        ),
+        )
+        .reported(Limit::RecordsCalls),
     ]
 }

@@ -24,7 +24,7 @@ use crate::coordinator::not_coordinator;
 use crate::queues::{QualifiedName, Start};
 use crate::request::{at_most, group_name};
 use crate::security::audit::changes::Change;
-use crate::{Error, Session, limits};
+use crate::{Error, Limit, Session, limits};
 
 /// How often members send heartbeats.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
@@ -110,7 +110,9 @@ impl ShareGroup {
                     ));
                 }
             }
-            members.update(&self.name, member, known.as_ref())
+            members.update(&self.name, member, known.as_ref()).inspect_err(|_| {
+                self.queues.session.core.limits.report(Limit::QueueConsumers, None)
+            })
         })
     }
 

@@ -1,0 +1,87 @@
+use std::future::poll_fn;
+
+use futures_util::stream;
+use http_body_util::{BodyExt, StreamBody};
+use tidelog_core::Budget;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::*;
+use crate::listener::connection::PREFACE_BYTES;
+
+const MIB: usize = 1 << 20;
+
+fn frame(kind: u8, length: usize) -> Vec<u8> {
+    [&(length as u32).to_be_bytes()[1..], &[kind, 0, 0, 0, 0, 1], &vec![7; length]].concat()
+}
+
+/// Has room for one arriving frame of 1 MiB.
+fn memory() -> Arc<ClientMemory> {
+    ClientMemory::new(16 * MIB, Budget::new(0), Arc::default())
+}
+
+fn connect(memory: &Arc<ClientMemory>) -> Intake {
+    let mut intake = Intake::new(Unread::new(memory));
+    intake.record(&[b'P'; PREFACE_BYTES]).unwrap();
+    intake
+}
+
+async fn may_read(intake: &mut Intake) -> bool {
+    timeout(10 * CALL_START_MAX, poll_fn(|cx| intake.poll_ready(cx))).await.is_ok()
+}
+
+#[test]
+fn the_count_does_not_depend_on_how_reads_split_the_frames() {
+    let bytes = [
+        vec![b'P'; PREFACE_BYTES],
+        frame(4, 0),
+        frame(1, 30),
+        frame(0, 300),
+        frame(0, 0),
+        frame(6, 8),
+        frame(0, 1),
+    ]
+    .concat();
+    for size in 1..=bytes.len() {
+        let mut scanner = FrameScanner::new();
+        let counted: usize = bytes
+            .chunks(size)
+            .filter_map(|read| scanner.scan(read))
+            .map(|completed| completed.data_bytes)
+            .sum();
+        assert_eq!((counted, scanner.arriving()), (data_cost(300) + data_cost(1), 0), "{size}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_call_pauses_only_its_own_connection_until_its_data_is_read_or_dropped() {
+    let memory = memory();
+    let mut stalled = connect(&memory);
+    let (sender, mut frames) = mpsc::unbounded_channel::<Result<Frame<Bytes>, Status>>();
+    let mut body = stalled
+        .unread
+        .count(Body::new(StreamBody::new(stream::poll_fn(move |cx| frames.poll_recv(cx)))));
+    assert!(timeout(2 * CALL_START_MAX, body.frame()).await.is_err());
+    while may_read(&mut stalled).await {
+        stalled.record(&frame(0, MIB)).unwrap();
+        sender.send(Ok(Frame::data(vec![7; MIB].into()))).unwrap();
+    }
+    assert!(memory.is_low() && may_read(&mut connect(&memory)).await);
+    body.frame().await.unwrap().unwrap();
+    assert!(may_read(&mut stalled).await && memory.used() > MIB);
+    drop(body);
+    assert!(may_read(&mut stalled).await);
+    assert_eq!(memory.used(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_frames_take_turns() {
+    let memory = memory();
+    let bytes = frame(0, MIB);
+    let [mut first, mut second] = [(); 2].map(|()| connect(&memory));
+    first.record(&bytes[..100]).unwrap();
+    second.record(&bytes[..100]).unwrap();
+    assert!(may_read(&mut first).await && !may_read(&mut second).await);
+    first.record(&bytes[100..]).unwrap();
+    assert!(may_read(&mut second).await);
+}

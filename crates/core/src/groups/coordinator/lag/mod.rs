@@ -1,0 +1,196 @@
+//! Measures consumer lag for metrics. The leader of a group's coordinator asks the partition
+//! leaders for their offsets, but only while the metrics are being scraped.
+
+mod lookups;
+mod series;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tidelog_types::sync::MutexExt;
+use tidelog_types::{GroupName, Timestamp};
+use tokio::sync::watch;
+use tokio::task::consume_budget;
+use tokio::time::{Instant, sleep};
+
+pub(super) use self::lookups::list;
+use self::lookups::{AppendTimes, Logs};
+use self::series::Series;
+use crate::cluster::Cluster;
+use crate::core::Core;
+
+/// The interval between measurements.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long measuring continues after a scrape. It exceeds Prometheus' default scrape interval of
+/// one minute.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A consumer group's lag in one topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lag {
+    /// Retained records that the group has not committed, summed over all partitions.
+    pub(crate) records: u64,
+    /// Partitions in which retention has deleted records before the group committed them.
+    pub(crate) overrun: u64,
+    oldest: Oldest,
+}
+
+/// When the first record that a group has not committed was appended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Oldest {
+    /// The group has no lag.
+    #[default]
+    None,
+    /// The append time could not be looked up.
+    Unknown,
+    At(Timestamp),
+}
+
+impl Lag {
+    /// The age of the oldest uncommitted record: zero without lag, and `None` if unknown.
+    pub(crate) fn age(&self, now: Timestamp) -> Option<Duration> {
+        let ms = match self.oldest {
+            Oldest::None => 0,
+            Oldest::Unknown => return None,
+            Oldest::At(time) => now.0.saturating_sub(time.0),
+        };
+        Some(Duration::from_millis(u64::try_from(ms).unwrap_or_default()))
+    }
+
+    /// Adds the lag of one partition.
+    fn add(&mut self, records: u64, appended: Option<Timestamp>) {
+        self.records += records;
+        if records == 0 {
+            return;
+        }
+        self.oldest = match (self.oldest, appended) {
+            (Oldest::At(known), Some(time)) => Oldest::At(known.min(time)),
+            (_, Some(time)) => Oldest::At(time),
+            // Report an unknown age only if no other partition's age is known.
+            (Oldest::None, None) => Oldest::Unknown,
+            (known, None) => known,
+        };
+    }
+}
+
+/// The result of one lag measurement.
+#[derive(Debug, Default)]
+pub(crate) struct Measured {
+    /// The lag by consumer group and topic.
+    pub(crate) lags: BTreeMap<(GroupName, String), Lag>,
+    /// The same, with all records of the assigned partitions that have no commit. The metrics omit
+    /// those: a consumer that starts at the end of an idle partition never commits, and would alert.
+    pub(crate) with_uncommitted: BTreeMap<(GroupName, String), Lag>,
+    /// The number of partitions whose lag could not be measured.
+    pub(crate) unknown: usize,
+}
+
+/// The latest lag measurement, and the time of the last scrape.
+#[derive(Debug, Default)]
+pub(crate) struct Lags {
+    scraped: watch::Sender<Option<Instant>>,
+    measured: Mutex<Arc<Measured>>,
+}
+
+impl Lags {
+    /// Returns the latest measurement, and keeps measuring active for `IDLE_TIMEOUT`.
+    pub(crate) fn latest(&self) -> Arc<Measured> {
+        self.scraped.send_replace(Some(Instant::now()));
+        Arc::clone(&self.measured.locked())
+    }
+
+    fn set(&self, measured: Measured) {
+        *self.measured.locked() = Arc::new(measured);
+    }
+
+    fn wanted(scraped: Option<Instant>) -> bool {
+        scraped.is_some_and(|scraped| scraped.elapsed() < IDLE_TIMEOUT)
+    }
+}
+
+/// Measures lag periodically while the metrics are being scraped, until the broker stops.
+pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
+    let mut scraped = core.lags.scraped.subscribe();
+    let mut times = AppendTimes::default();
+    loop {
+        if !Lags::wanted(*scraped.borrow()) {
+            // Clear the measurement: stale lag is more misleading than none.
+            core.lags.set(Measured::default());
+            times = AppendTimes::default();
+            // Sleep until the next scrape. The wait cannot fail, because `core` owns the channel's
+            // sender.
+            let _ = scraped.wait_for(|scraped| Lags::wanted(*scraped)).await;
+        }
+        core.lags.set(measure_once(&core, &cluster, &mut times).await);
+        sleep(MEASURE_INTERVAL).await;
+    }
+}
+
+async fn measure_once(
+    core: &Arc<Core>,
+    cluster: &Arc<Cluster>,
+    times: &mut AppendTimes,
+) -> Measured {
+    let (series, unknown) = series::select(cluster).await;
+    let positions = Vec::from_iter(series.iter().flat_map(|series| &series.positions).copied());
+    let logs = lookups::logs(core, cluster, &positions).await;
+    lookups::update_times(core, cluster, &positions, &logs, times).await;
+    let mut measured = Measured { unknown, ..Measured::default() };
+    for series in &series {
+        measured.add(series, &logs, times);
+        consume_budget().await;
+    }
+    measured
+}
+
+impl Measured {
+    fn add(&mut self, series: &Series, logs: &Logs, times: &AppendTimes) {
+        let mut of_all: Option<Lag> = None;
+        let mut of_committed: Option<Lag> = None;
+        for position in &series.positions {
+            let Some(log) = logs.get(&position.partition) else {
+                self.unknown += 1;
+                continue;
+            };
+            let next = log.next_offset(position);
+            let records = log.records_from(next);
+            let appended = times.get(&(position.partition, next)).copied();
+            of_all.get_or_insert_default().add(records, appended);
+            if position.committed.is_some() {
+                let lag = of_committed.get_or_insert_default();
+                lag.add(records, appended);
+                lag.overrun += u64::from(next < log.retained.start);
+            }
+        }
+        let entry = |lag| ((series.group.clone(), series.topic.clone()), lag);
+        self.with_uncommitted.extend(of_all.map(entry));
+        self.lags.extend(of_committed.map(entry));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_of_a_topic_is_as_old_as_its_oldest_record_whose_age_is_known() {
+        let now = Timestamp(10_000);
+        let of = |partitions: &[(u64, Option<i64>)]| {
+            let mut lag = Lag::default();
+            for (records, appended) in partitions {
+                lag.add(*records, appended.map(Timestamp));
+            }
+            (lag.records, lag.age(now).map(|age| age.as_millis()))
+        };
+        assert_eq!(of(&[]), (0, Some(0)));
+        assert_eq!(of(&[(0, None), (0, None)]), (0, Some(0)));
+        assert_eq!(of(&[(3, Some(9_000)), (4, Some(4_000)), (0, None)]), (7, Some(6_000)));
+        assert_eq!(of(&[(3, None)]), (3, None));
+        assert_eq!(of(&[(3, None), (1, Some(8_000))]), (4, Some(2_000)));
+        assert_eq!(of(&[(1, Some(8_000)), (3, None)]), (4, Some(2_000)));
+        // The leader's clock is ahead of this broker's.
+        assert_eq!(of(&[(1, Some(11_000))]), (1, Some(0)));
+    }
+}

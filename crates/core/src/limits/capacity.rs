@@ -1,0 +1,76 @@
+//! The limits on what all clients use together. A well-behaved client can reach one, so an operator
+//! must hear of it. A limit on a single request needs only an error.
+
+macro_rules! limits {
+    ($($variant:ident $label:literal: $subject:literal, $advice:literal;)*) => {
+        /// A limit on a shared resource. [`LimitLog`](super::LimitLog) gives each one its error, its
+        /// warning, its metric and its line in `cluster health`.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Limit {
+            $(#[doc = concat!("The ", $subject, ".")] $variant,)*
+        }
+
+        impl Limit {
+            /// All limits, in the order of their declaration.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            /// The value of the label `limit` in the metric and the log.
+            #[must_use]
+            pub const fn label(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $label,)*
+                }
+            }
+
+            /// What there is too much of, with the setting if there is one.
+            pub(super) const fn subject(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $subject,)*
+                }
+            }
+
+            /// What an operator can do.
+            pub(super) const fn advice(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $advice,)*
+                }
+            }
+        }
+    };
+}
+
+limits! {
+    Connections "connections": "client connections (limits.connections)", "see `tidelog connection list`, or raise limits.connections and allow twice as many open files";
+    InternalConnections "internal_connections": "connections on the internal listener", "keep clients away from that listener";
+    HttpConnections "http_connections": "connections on the HTTP listener", "scrape and probe less often";
+    CallsPerConnection "calls_per_connection": "concurrent calls on one connection", "make the client open more connections";
+    ClientBytes "client_bytes": "bytes in connections, calls and their buffers (limits.client_bytes)", "raise limits.client_bytes, or add brokers";
+    Calls "calls": "concurrent calls (limits.calls)", "raise limits.calls";
+    FetchStreams "fetch_streams": "concurrent fetch streams (limits.fetch_streams)", "raise limits.fetch_streams";
+    FetchBytes "fetch_bytes": "bytes in unsent fetch responses (limits.fetch_bytes)", "look for slow consumers, or raise limits.fetch_bytes";
+    FetchSessions "fetch_sessions": "partitions in Kafka fetch sessions (limits.fetch_bytes)", "raise limits.fetch_bytes";
+    ReceiveBytes "receive_bytes": "bytes in requests and unread responses (limits.receive_bytes)", "raise limits.receive_bytes";
+    InFlightBytes "in_flight_bytes": "bytes in flight (limits.in_flight_bytes)", "check the disks and the network, or raise limits.in_flight_bytes";
+    PartitionBytes "in_flight_bytes_per_partition": "bytes in flight for one partition (limits.in_flight_bytes_per_partition)", "add partitions, or raise limits.in_flight_bytes_per_partition";
+    PartitionRate "partition_rate": "bytes per second for one partition (limits.partition_rate_max)", "add partitions, or raise limits.partition_rate_max";
+    WriteQueue "write_queue": "batches that wait for a partition or the disk", "check the disk, or make producers send larger batches";
+    Producers "producers": "active producers or open transactions in one partition", "reuse producers, or add partitions";
+    RecordsCalls "records_calls": "concurrent ProduceRecords and FetchRecords calls", "use the streaming calls";
+    GroupCalls "group_calls": "concurrent consumer group calls", "add brokers";
+    Subscriptions "subscriptions": "concurrent subscriptions", "spread the subscribers over more brokers";
+    Groups "groups": "consumer groups in a coordinator, or members or offsets in a group", "delete unused groups, set kafka.offsets_retention, or split the group";
+    LagSeries "lag_series": "groups and topics to measure the lag of", "delete unused groups, or set kafka.offsets_retention";
+    Metadata "metadata": "entries in a table of the cluster's metadata", "delete unused ones";
+    AdminCalls "admin_calls": "concurrent admin calls", "make tools send fewer at once";
+    Scrubs "scrubs": "concurrent scrubs", "wait for the running ones";
+    QueueConsumers "queue_consumers": "queue consumers or share group members", "spread the consumers over more brokers";
+    KeyCalls "key_calls": "concurrent KeyService calls", "add brokers";
+    GroupWaits "group_waits": "concurrent reads that wait for a consumer group", "check that the group is running";
+    TraceCalls "trace_calls": "concurrent TraceEvent calls", "wait for the running ones";
+    SchemaCalls "schema_calls": "concurrent schema registrations", "make clients cache their schema ids";
+    OpenCalls "open_calls": "concurrent calls without credentials", "probe less often";
+    Logins "logins": "password logins", "look for wrong passwords in the audit topic, or use tokens";
+    AuditQueue "audit_queue": "unwritten audit events", "check that the audit topic has a leader";
+    Console "console": "logins, searches or live tails in the console", "use another broker's console";
+}

@@ -1,0 +1,176 @@
+//! `limits.client_bytes`: the memory that all client connections share.
+//!
+//! Each connection, call and buffer is charged what it holds, instead of the most that it could.
+//! Two pools keep that free of deadlocks:
+//!
+//! - A *frame* that is arriving waits for its memory, in order. Finishing it needs no more.
+//! - Everything else is *held* for as long as the client decides, so it is refused instead.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::memory::FETCH_COPIES;
+use crate::{Budget, Endpoint, Error, Limit, LimitLog, Reservation};
+
+/// The tasks and the smallest buffers of a connection.
+pub(super) const CONNECTION_BYTES: usize = 32 << 10;
+
+/// The same for AMQP and HTTP/1.1, whose read buffers don't shrink.
+pub(super) const BUFFERED_CONNECTION_BYTES: usize = 160 << 10;
+
+/// The task and the state of a call or stream, without its headers.
+pub(super) const CALL_BYTES: usize = 14 << 10;
+
+/// How far administration may exceed the limit. It is part of the broker's own memory.
+const RESERVE_BYTES: usize = 8 << 20;
+
+/// Arriving frames get `1 / FRAMES_DIVISOR` of the memory.
+const FRAMES_DIVISOR: usize = 16;
+
+/// The memory of one broker's clients.
+#[derive(Debug)]
+pub struct ClientMemory {
+    held: Arc<Budget>,
+    frames: Arc<Semaphore>,
+    /// Every consumer may read one batch beyond this budget. The excess counts as held.
+    fetched: Arc<Budget>,
+    limits: Arc<LimitLog>,
+}
+
+impl ClientMemory {
+    /// Divides `bytes` between the pools.
+    #[must_use]
+    pub fn new(bytes: usize, fetched: Arc<Budget>, limits: Arc<LimitLog>) -> Arc<Self> {
+        let frames = bytes / FRAMES_DIVISOR;
+        Arc::new(Self {
+            held: Budget::new(bytes - frames),
+            frames: Arc::new(Semaphore::new(frames)),
+            fetched,
+            limits,
+        })
+    }
+
+    /// What an idle connection costs.
+    #[must_use]
+    pub const fn connection_bytes(endpoint: Endpoint, has_tls: bool) -> usize {
+        let own = match endpoint {
+            Endpoint::Client | Endpoint::Kafka => CONNECTION_BYTES,
+            Endpoint::Internal | Endpoint::Http => 0,
+            _ => BUFFERED_CONNECTION_BYTES,
+        };
+        if has_tls { own + tidelog_tls::CONNECTION_BYTES } else { own }
+    }
+
+    /// What an idle call or stream costs.
+    #[must_use]
+    pub const fn call_bytes(header_bytes: usize) -> usize {
+        CALL_BYTES + header_bytes
+    }
+
+    /// Reserves `bytes`.
+    ///
+    /// # Errors
+    /// If the memory is used up.
+    pub fn hold(&self, bytes: usize) -> Result<Reservation, Error> {
+        let mut memory = self.held.empty();
+        self.resize(&mut memory, bytes)?;
+        Ok(memory)
+    }
+
+    /// Like [`Self::hold`], but administration may also use a reserve.
+    ///
+    /// # Errors
+    /// If the memory is used up.
+    pub fn hold_for(&self, bytes: usize, is_administration: bool) -> Result<Reservation, Error> {
+        if is_administration && self.held.used() + bytes <= self.held.limit() + RESERVE_BYTES {
+            Ok(self.hold_anyway(bytes))
+        } else {
+            self.hold(bytes)
+        }
+    }
+
+    /// Reserves `bytes` even beyond the limit, for work that another limit keeps small.
+    #[must_use]
+    pub fn hold_anyway(&self, bytes: usize) -> Reservation {
+        self.held.reserve_up_to(bytes, bytes)
+    }
+
+    /// Changes the size of a reservation from [`Self::hold`].
+    ///
+    /// # Errors
+    /// If it must grow and the memory is used up.
+    pub fn resize(&self, memory: &mut Reservation, bytes: usize) -> Result<(), Error> {
+        memory.shrink_to(bytes);
+        let more = bytes - memory.bytes();
+        if more == 0 || (more <= self.free() && memory.grow(more)) {
+            Ok(())
+        } else {
+            Err(self.limits.refuse(Limit::ClientBytes))
+        }
+    }
+
+    /// Whether buffers that can wait must stop growing, so that new connections and calls still fit.
+    #[must_use]
+    pub fn is_low(&self) -> bool {
+        self.free() < self.held.limit() / 6
+    }
+
+    /// Waits for the memory of a frame of at most [`FRAME_BYTES_MAX`](super::FRAME_BYTES_MAX).
+    pub fn frame(&self, bytes: u32) -> impl Future<Output = OwnedSemaphorePermit> + Send + use<> {
+        if self.frames.available_permits() < bytes as usize {
+            self.limits.report(Limit::ClientBytes, None);
+        }
+        let permit = Arc::clone(&self.frames).acquire_many_owned(bytes);
+        async { permit.await.expect("the semaphore is never closed") }
+    }
+
+    /// The bytes that are held.
+    #[must_use]
+    pub fn used(&self) -> usize {
+        self.held.used()
+            + FETCH_COPIES as usize * self.fetched.used().saturating_sub(self.fetched.limit())
+    }
+
+    /// Where the broker reports its limits.
+    #[must_use]
+    pub fn limits(&self) -> &LimitLog {
+        &self.limits
+    }
+
+    fn free(&self) -> usize {
+        self.held.limit().saturating_sub(self.used())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+    use crate::limits::memory::default_client_bytes;
+
+    #[test]
+    fn the_default_memory_holds_the_default_connections_and_fetch_streams() {
+        let config = Config::default();
+        let memory = ClientMemory::new(
+            default_client_bytes(&config) as usize,
+            Budget::new(0),
+            Arc::default(),
+        );
+        let _connections =
+            memory.hold(config.limits.connections as usize * CONNECTION_BYTES).unwrap();
+        let _streams = memory
+            .hold(config.limits.fetch_streams as usize * ClientMemory::call_bytes(200))
+            .unwrap();
+        assert!(!memory.is_low());
+    }
+
+    #[test]
+    fn fetches_beyond_their_own_budget_count_as_held() {
+        let fetched = Budget::new(100);
+        let memory = ClientMemory::new(800, Arc::clone(&fetched), Arc::default());
+        let _responses = fetched.reserve_up_to(400, 400);
+        assert!(memory.hold(150).is_ok());
+        assert!(memory.hold(151).unwrap_err().message.contains("limits.client_bytes"));
+    }
+}
