@@ -320,7 +320,7 @@ keys! {
     "limits.partition_rate_max": ByteSize = limits.partition_rate_max in "0B" to "10GiB";
     "The maximum produce rate of one partition, in bytes per second, or 0 for no limit. Above it, acks are delayed by up to a second, and then producers are told to back off. Without a limit, a hot partition can delay acks for the others."
     "limits.bulk_write_bytes": ByteSize = limits.bulk_write_bytes in "0B" to "64GiB";
-    "The most bytes that a high-throughput partition may have in flight to its replicas while other partitions on the broker receive small, latency-sensitive writes. 0 disables this throttle. A low value slows busy partitions, especially when replicas are far apart. A high value delays acks for the other partitions."
+    "The most bytes that a high-throughput partition may have in flight to its replicas while other partitions on the broker receive small, latency-sensitive writes. If a round trip to its quorum takes more than 4 ms, the limit grows in proportion. 0 disables this throttle. A low value slows busy partitions. A high value delays acks for the other partitions."
     "limits.fetch_bytes": ByteSize = limits.fetch_bytes in "1MiB" to "64GiB";
     "The memory for batches that were read for consumers but not sent yet. When it runs low, fetch responses get smaller. A higher value uses more memory."
     "limits.receive_bytes": ByteSize = limits.receive_bytes in "1MiB" to "64GiB";

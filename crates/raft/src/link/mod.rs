@@ -28,6 +28,7 @@ pub(crate) mod peers;
 pub(crate) mod reachability;
 pub(crate) mod read_log;
 pub(crate) mod rejections;
+mod round_trips;
 pub(crate) mod server;
 pub(crate) mod session;
 pub(crate) mod stragglers;

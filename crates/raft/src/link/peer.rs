@@ -22,6 +22,7 @@ use tracing::{debug, info};
 
 use super::backoff::Backoff;
 use super::reachability::Reachability;
+use super::round_trips::RoundTrips;
 use super::session::Session;
 use super::{CONNECT_TIMEOUT, channel, server};
 use crate::environment::connector::Connector;
@@ -128,6 +129,7 @@ struct Observed {
     /// Whether the peer supports coalesced heartbeats (one message for all idle Raft groups).
     /// `None` until it reports that on the current connection.
     coalesces: Option<bool>,
+    round_trips: RoundTrips,
     low_on_space: bool,
     rejects_records: bool,
     clock_in_doubt: bool,
@@ -325,7 +327,10 @@ impl Peer {
                 let asked = Instant::now();
                 let probe = control.call(Vec::new(), self.probe());
                 match timeout(probing.missed, probe).await {
-                    Ok(Ok(response)) => self.record_probe(&response, run),
+                    Ok(Ok(response)) => {
+                        self.observed.locked().round_trips.record(asked.elapsed());
+                        self.record_probe(&response, run);
+                    }
                     // The probe failed because its stream has ended. The `select!` below notices
                     // that and closes the connection.
                     Ok(Err(_)) => {}
@@ -350,6 +355,7 @@ impl Peer {
             () = silence => self.set_status(PeerStatus::Dead),
         }
         self.connection.send_replace(None);
+        self.observed.locked().round_trips = RoundTrips::default();
         control.close();
         appends.close();
         // A broken connection doesn't prove that the peer is dead. The peer is marked dead if the
@@ -369,6 +375,11 @@ impl Peer {
     /// Whether the peer reported a nearly full disk or a possibly skewed clock.
     pub(crate) fn is_unfit_to_lead(&self) -> bool {
         self.is_low_on_space() || self.observed.locked().clock_in_doubt
+    }
+
+    /// The network's round trip to the peer, while it is connected.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.observed.locked().round_trips.shortest()
     }
 
     /// Estimates the peer's wall clock from its last report, if any.

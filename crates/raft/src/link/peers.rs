@@ -273,6 +273,15 @@ impl Peers {
         wanted.map(|(node, _)| *node).filter(|node| live.contains(node)).collect()
     }
 
+    /// The round trip within which one of `voters`, this node, hears from a majority. Zero if unknown.
+    pub(crate) fn quorum_round_trip(&self, voters: &[NodeId]) -> Duration {
+        let known = self.known.locked();
+        let mut round_trips = vec![Duration::ZERO];
+        round_trips.extend(voters.iter().filter_map(|voter| known.peers.get(voter)?.round_trip()));
+        round_trips.sort_unstable();
+        round_trips.get(voters.len() / 2).copied().unwrap_or_default()
+    }
+
     /// Estimates the current wall-clock time of each other broker from the time that it last
     /// reported. Brokers that are down are included, but removed brokers are not. A broker that
     /// rejoined with an empty disk counts only once, under its new node id.

@@ -29,9 +29,9 @@ use crate::link::peers::CAMPAIGN_TIMEOUT;
 use crate::link::rejections::PreVoteRejections;
 use crate::link::stragglers::Stragglers;
 use crate::metadata::Metadata;
-use crate::partition::sequencing::SequencerTask;
 use crate::partition::sequencing::mode_gate::ModeGate;
 use crate::partition::sequencing::queue::AppendQueue;
+use crate::partition::sequencing::{NodeLimits, SequencerTask};
 use crate::partition::settings::PartitionConfig;
 use crate::partition::watermarks::track_watermarks;
 use crate::partition::{Partition, QUEUE_REQUESTS_MAX};
@@ -99,11 +99,14 @@ impl Node {
 
         let (appends, queue) = mpsc::channel(QUEUE_REQUESTS_MAX);
         let (controls, sent) = mpsc::channel(QUEUE_REQUESTS_MAX);
-        let (clock, background) =
-            (Arc::clone(&self.shared.env.clock), Arc::clone(&self.shared.background));
+        let clock = Arc::clone(&self.shared.env.clock);
+        let limits = NodeLimits {
+            background: Arc::clone(&self.shared.background),
+            peers: Arc::clone(&self.shared.peers),
+        };
         let queue = AppendQueue::new(queue, Arc::clone(&self.shared.proposals));
         let mode = ModeGate::new(writes.clone(), transactions.clone(), applied.clone());
-        let sequencing = SequencerTask::new(replica.clone(), clock, background, queue, sent, mode);
+        let sequencing = SequencerTask::new(replica.clone(), clock, limits, queue, sent, mode);
         let sequencing = tokio::spawn(sequencing.run());
         let (handle, shared) = (replica.clone(), Arc::clone(&self.shared));
         tokio::spawn(async move {

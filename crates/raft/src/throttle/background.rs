@@ -22,6 +22,9 @@ const FOREGROUND_BYTES: usize = 32 * 1024;
 /// How long bulk reads and writes stay throttled after a small, latency-sensitive write.
 const EXPECTED_FOR: Duration = Duration::from_secs(1);
 
+/// The longest round trip for which [`BackgroundLimits::write_bytes`] applies as it is.
+const LOCAL_ROUND_TRIP: Duration = Duration::from_millis(4);
+
 /// The maximum size of a throttled read. Smaller reads load the same entry several times, because
 /// entries are read whole. Larger reads delay fsyncs.
 const READ_BYTES_MAX: usize = 512 * 1024;
@@ -90,10 +93,18 @@ impl BackgroundThrottle {
     }
 
     /// Whether a partition with `bytes_in_flight` must stop proposing. Always false if nothing is
-    /// in flight, so the partition keeps making progress.
-    pub(crate) fn must_wait(&self, group: RaftGroupId, bytes_in_flight: usize) -> bool {
+    /// in flight, so the partition keeps making progress. Bytes on a long link burden no disk, so the
+    /// limit grows with the `round_trip` to the partition's quorum.
+    pub(crate) fn must_wait(
+        &self,
+        group: RaftGroupId,
+        bytes_in_flight: usize,
+        round_trip: impl FnOnce() -> Duration,
+    ) -> bool {
         (1..=bytes_in_flight).contains(&self.limits.write_bytes)
             && self.expects_foreground(|other| other != group)
+            && bytes_in_flight as f64
+                >= self.limits.write_bytes as f64 * round_trip().div_duration_f64(LOCAL_ROUND_TRIP)
     }
 
     /// The maximum size of a consumer's next disk read. It is unlimited unless reads are being
@@ -274,13 +285,26 @@ mod tests {
         let (background, hot, much) =
             (BackgroundThrottle::new(limits), group(0), limits.write_bytes);
         background.record_write(hot, 100);
-        assert!(!background.must_wait(hot, much));
+        assert!(!background.must_wait(hot, much, || MS));
         background.record_write(group(1), 100);
         background.record_write(hot, 100);
         background.record_write(hot, 100);
-        assert!(background.must_wait(hot, much) && !background.must_wait(hot, much - 1));
+        assert!(
+            background.must_wait(hot, much, || MS) && !background.must_wait(hot, much - 1, || MS)
+        );
         advance(EXPECTED_FOR).await;
-        assert!(!background.must_wait(hot, much));
+        assert!(!background.must_wait(hot, much, || MS));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_distant_quorum_allows_the_same_rate() {
+        let background = with_foreground_writes();
+        let must_wait = |limits| {
+            background.must_wait(group(0), limits * background.limits.write_bytes, || {
+                10 * LOCAL_ROUND_TRIP
+            })
+        };
+        assert_eq!([1, 9, 11].map(must_wait), [false, false, true]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -292,6 +316,9 @@ mod tests {
             (pause_ms(&background, read(2)), background.read_bytes_max()),
             (None, usize::MAX)
         );
-        assert!(!background.must_wait(group(0), 0) && !background.must_wait(group(0), usize::MAX));
+        assert!(
+            !background.must_wait(group(0), 0, || MS)
+                && !background.must_wait(group(0), usize::MAX, || MS)
+        );
     }
 }

@@ -35,6 +35,7 @@ use self::requests::{Append, AppendKind, Appended, ControlRequest, ProposeError,
 use self::steady_clock::SteadyClock;
 use crate::config::{Proposal, Records};
 use crate::environment::clock::Clock;
+use crate::link::peers::Peers;
 use crate::replica::Replica;
 use crate::replica::leadership::{Leadership, Role};
 use crate::throttle::background::BackgroundThrottle;
@@ -59,11 +60,17 @@ const ENTRY_BATCHES_MAX: usize = 256;
 /// because the quorum is not responding. The pause starts once all entries in flight have finished.
 const RESTART_PAUSE: Duration = Duration::from_millis(20);
 
+/// What the sequencers of a node share.
+pub(crate) struct NodeLimits {
+    pub(crate) background: Arc<BackgroundThrottle>,
+    pub(crate) peers: Arc<Peers>,
+}
+
 /// The state of the sequencer task.
 pub(crate) struct SequencerTask {
     replica: Replica,
     clock: Arc<dyn Clock>,
-    background: Arc<BackgroundThrottle>,
+    limits: NodeLimits,
     appends: AppendQueue,
     controls: mpsc::Receiver<ControlRequest>,
     mode: ModeGate,
@@ -99,7 +106,7 @@ impl SequencerTask {
     pub(crate) fn new(
         replica: Replica,
         clock: Arc<dyn Clock>,
-        background: Arc<BackgroundThrottle>,
+        limits: NodeLimits,
         appends: AppendQueue,
         controls: mpsc::Receiver<ControlRequest>,
         mode: ModeGate,
@@ -108,7 +115,7 @@ impl SequencerTask {
         Self {
             replica,
             clock,
-            background,
+            limits,
             appends,
             controls,
             mode,
@@ -132,8 +139,13 @@ impl SequencerTask {
                 Some(State::Running) => self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX,
                 Some(State::Draining | State::Drained) => false,
             };
-            let takes_batches =
-                takes && !self.background.must_wait(self.replica.group, self.in_flight.bytes());
+            let round_trip = || self.limits.peers.quorum_round_trip(&self.replica.status().voters);
+            let takes_batches = takes
+                && !self.limits.background.must_wait(
+                    self.replica.group,
+                    self.in_flight.bytes(),
+                    round_trip,
+                );
             let stalled = state.is_some() && !takes_batches && !self.leadership.borrow().ready;
             let proposes = !stalled && self.has_sequencer();
             tokio::select! {
