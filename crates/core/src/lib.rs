@@ -140,7 +140,7 @@ pub use formats::{Format, formats};
 pub use groups::kafka as kafka_groups;
 pub use identity::{Identity, IdentityError};
 pub use limits::budget::{Budget, Reservation};
-pub use limits::client_memory::ClientMemory;
+pub use limits::client_memory::{ClientMemory, FrameMemory};
 pub use limits::{Limit, LimitLog};
 pub use maps::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
 pub use metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;

@@ -2,13 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_core::limits::{self, Backoff};
-use tidelog_core::{Core, Limit, Reservation};
+use tidelog_core::{Core, FrameMemory, Limit, Reservation};
 use tidelog_kafka::RequestError;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The start of a request up to this size is part of a connection's own cost.
@@ -17,6 +17,10 @@ const FREE_BYTES: usize = 4 << 10;
 /// An allocation up to this size comes from `limits.client_bytes`, so that it never waits behind the
 /// larger ones in `limits.receive_bytes`.
 const SMALL_BYTES: usize = 512 << 10;
+
+/// Thousands of connections can wait for memory at once, so they must not all keep polling quickly.
+const MEMORY_BACKOFF: Backoff =
+    Backoff::between(Duration::from_millis(1), Duration::from_millis(256));
 
 /// Why the broker closes a connection.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +69,7 @@ pub(super) struct Received {
     /// Keep this while the frame is in memory.
     pub(super) memory: Reservation,
     /// While this is held, other connections wait before they read their requests.
-    pub(super) turn: Option<OwnedSemaphorePermit>,
+    pub(super) turn: Option<FrameMemory>,
 }
 
 /// The incoming half of a connection.
@@ -145,7 +149,7 @@ pub(super) async fn reserve(core: &Core, bytes: usize) -> Result<Reservation, Cl
         return core.client_memory().hold(bytes).map_err(|error| Closed::Failed(error.message));
     }
     let mut memory = core.receive_budget().empty();
-    let (mut backoff, deadline) = (Backoff::default(), Instant::now() + limits::MESSAGE_TIMEOUT);
+    let (mut backoff, deadline) = (MEMORY_BACKOFF, Instant::now() + limits::MESSAGE_TIMEOUT);
     while !memory.grow(bytes) {
         core.limits().report(Limit::ReceiveBytes, None);
         if !backoff.wait(deadline).await {

@@ -238,6 +238,9 @@ impl Settings {
                 insert(&mut text, &id.section(), "proxy_from", &proxies);
             }
         }
+        if let Some(bytes) = &self.client_bytes {
+            insert(&mut text, "limits", "client_bytes", bytes);
+        }
         if self.respread != RespreadConfig::default() {
             insert(&mut text, "replicas", "respread_after", &self.respread.after);
         }

@@ -26,7 +26,8 @@ impl Default for Backoff {
 
 impl Backoff {
     /// Starts at `delay`, and doubles it up to `delay_max`.
-    pub(crate) const fn between(delay: Duration, delay_max: Duration) -> Self {
+    #[must_use]
+    pub const fn between(delay: Duration, delay_max: Duration) -> Self {
         Self { delay, delay_max }
     }
 

@@ -3,8 +3,9 @@
 //! Each connection, call and buffer is charged what it holds, instead of the most that it could.
 //! Two pools keep that free of deadlocks:
 //!
-//! - A *frame* that is arriving waits for its memory, in order. Finishing it needs no more.
-//! - Everything else is *held* for as long as the client decides, so it is refused instead.
+//! - Memory that is *held* for as long as a client decides is refused when there is none.
+//! - While that pool is low, a *frame* that is arriving waits its turn for a second one. Finishing the
+//!   frame needs no more.
 
 use std::sync::Arc;
 
@@ -36,6 +37,13 @@ pub struct ClientMemory {
     /// Every consumer may read one batch beyond this budget. The excess counts as held.
     fetched: Arc<Budget>,
     limits: Arc<LimitLog>,
+}
+
+/// The memory of a frame that is arriving.
+#[derive(Debug)]
+pub struct FrameMemory {
+    _held: Option<Reservation>,
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 impl ClientMemory {
@@ -117,12 +125,20 @@ impl ClientMemory {
     }
 
     /// Waits for the memory of a frame of at most [`FRAME_BYTES_MAX`](super::FRAME_BYTES_MAX).
-    pub fn frame(&self, bytes: u32) -> impl Future<Output = OwnedSemaphorePermit> + Send + use<> {
-        if self.frames.available_permits() < bytes as usize {
+    pub fn frame(&self, bytes: u32) -> impl Future<Output = FrameMemory> + Send + use<> {
+        let held = if self.is_low() { None } else { self.held.reserve(bytes as usize) };
+        if held.is_none() && self.frames.available_permits() < bytes as usize {
             self.limits.report(Limit::ClientBytes, None);
         }
-        let permit = Arc::clone(&self.frames).acquire_many_owned(bytes);
-        async { permit.await.expect("the semaphore is never closed") }
+        let turn = Arc::clone(&self.frames).acquire_many_owned(bytes);
+        async {
+            let _turn = if held.is_some() {
+                None
+            } else {
+                Some(turn.await.expect("the semaphore is never closed"))
+            };
+            FrameMemory { _held: held, _turn }
+        }
     }
 
     /// The bytes that are held.

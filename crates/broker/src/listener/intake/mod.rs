@@ -24,9 +24,8 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::task::AtomicWaker;
 use hyper::body::{Body as HttpBody, Frame};
-use tidelog_core::{ClientMemory, Limit, Reservation, limits};
+use tidelog_core::{ClientMemory, FrameMemory, Limit, Reservation, limits};
 use tidelog_types::sync::MutexExt;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 use tonic::body::Body;
@@ -100,8 +99,8 @@ pub(super) struct Intake {
     frames: FrameScanner,
     last_call: Instant,
     /// The memory for the frame that is arriving, or the wait for it.
-    frame_memory: Option<OwnedSemaphorePermit>,
-    frame_wait: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
+    frame_memory: Option<FrameMemory>,
+    frame_wait: Option<BoxFuture<'static, FrameMemory>>,
     pause: Option<Pin<Box<Sleep>>>,
 }
 

@@ -75,8 +75,9 @@ async fn a_stalled_call_pauses_only_its_own_connection_until_its_data_is_read_or
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_frames_take_turns() {
+async fn large_frames_take_turns_while_memory_is_low() {
     let memory = memory();
+    let _held = memory.hold(13 * MIB).unwrap();
     let bytes = frame(0, MIB);
     let [mut first, mut second] = [(); 2].map(|()| connect(&memory));
     first.record(&bytes[..100]).unwrap();
