@@ -68,6 +68,8 @@ impl FeatureLevel {
     pub const TIERING: Self = Self(19);
     /// Topics may be protected from deletion.
     pub const DELETION_PROTECTION: Self = Self(20);
+    /// A partition may have more than 10,000 recent producers.
+    pub const PRODUCERS: Self = Self(21);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -97,7 +99,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 20] = [
+pub const FEATURES: [Feature; 21] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -197,6 +199,11 @@ pub const FEATURES: [Feature; 20] = [
         level: FeatureLevel::DELETION_PROTECTION,
         name: "deletion-protection",
         allows: "topics that cannot be deleted",
+    },
+    Feature {
+        level: FeatureLevel::PRODUCERS,
+        name: "producers",
+        allows: "more than 10,000 recent producers in a partition",
     },
 ];
 

@@ -28,7 +28,7 @@ use crate::controller::{drainer, voters};
 use crate::core::Core;
 use crate::endpoint::Endpoint;
 use crate::identity::Identity;
-use crate::replicas::{journal, leaders, reassignment, reconcile, repair};
+use crate::replicas::{features, leaders, reassignment, reconcile, repair};
 use crate::security::{self};
 use crate::startup_error::RunError;
 use crate::{audit_writer, groups, queues, transactions};
@@ -128,8 +128,7 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(crate::activity::record(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::mirror::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::tiering::supervise(Arc::clone(&core), Arc::clone(&cluster))));
-    let journal = core.config.journal.clone();
-    tasks.spawn(never_fails(journal::enable(Arc::clone(&cluster), journal)));
+    tasks.spawn(never_fails(features::enable(Arc::clone(&core), Arc::clone(&cluster))));
     let (config, env) = (core.config().clone(), core.env.clone());
     tasks.spawn(registry::follow(cluster, config, env, identity, advertised, handshake).boxed());
     while let Some(ended) = tasks.join_next().await {

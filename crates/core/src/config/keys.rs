@@ -327,12 +327,14 @@ keys! {
     "The memory for partially received requests and for large responses that clients have not read yet. When it is full, gRPC calls fail with `RESOURCE_EXHAUSTED` and Kafka requests wait. A low value rejects large batches that arrive concurrently. A higher value uses more memory."
     "limits.connections": u32 = limits.connections in "16" to "100000";
     "The maximum number of client connections, in all protocols together. The broker takes at most half as many as it may open files. Further connections are refused, apart from a few for administration."
-    "limits.client_bytes": Option<ByteSize> = client_bytes in "16MiB" to "64GiB";
+    "limits.client_bytes": Option<ByteSize> = capacity.client_bytes in "16MiB" to "64GiB";
     "The [memory](limits.md#memory) that all connections, calls and their buffers share. The default is 256MiB, plus 2MiB for each of the first 1024 of `limits.connections`, plus up to 972MiB with TLS."
     "limits.calls": u32 = limits.calls in "16" to "1000000";
     "The maximum number of concurrent client calls, including streams. Further calls fail with `RESOURCE_EXHAUSTED`. Each takes memory from `limits.client_bytes`."
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "1000000";
     "The maximum number of open fetch streams. Further streams fail with `RESOURCE_EXHAUSTED`. Each takes memory from `limits.client_bytes`."
+    "limits.producers_per_partition": u32 = capacity.producers_per_partition in "10000" to "300000";
+    "The most idempotent producers that may write to one partition within 10 minutes, which is how long it remembers each to detect retries. Further ones must retry. Below feature level 21, the limit is 10000. A higher value uses more [memory](limits.md#memory)."
     "raft.heartbeat": Span = raft.heartbeat in "10ms" to "1s";
     "The interval between a leader's heartbeats in an active partition. Acked writes replace heartbeats. A short interval costs CPU with many partitions. A leader stops serving when a majority of replicas has not responded for 2 s, so with a long interval a single lost heartbeat can interrupt service."
     "raft.election_min": Span = raft.election_min in "50ms" to "60s";

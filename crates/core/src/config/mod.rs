@@ -39,8 +39,8 @@ pub use remote::RemoteConfig;
 pub(crate) use security::is_loopback;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
 pub use settings::{
-    JournalConfig, KafkaConfig, MirrorConfig, ReplacementConfig, RespreadConfig, Settings,
-    TransactionsConfig,
+    CapacityConfig, JournalConfig, KafkaConfig, MirrorConfig, ReplacementConfig, RespreadConfig,
+    Settings, TransactionsConfig,
 };
 pub use text::{TextReader, expand_home, read_text, read_text_from};
 pub use tidelog_auth::token::TokenHash;

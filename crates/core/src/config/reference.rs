@@ -102,7 +102,8 @@ mod tests {
         }
         oidc.jwks_ca = Some("f".into());
         oidc.jwks_token_file = Some("f".into());
-        config.client_bytes = Some(crate::config::ByteSize(1 << 30));
+        config.capacity.producers_per_partition = 20_000;
+        config.capacity.client_bytes = Some(crate::config::ByteSize(1 << 30));
         config.amqp_consumer_timeout = Some(crate::config::Span::ms(1_000));
         config.respread.after = crate::config::Span::ms(1_000);
         for key in KEYS.iter().filter(|key| key.name.ends_with("proxy_from")) {

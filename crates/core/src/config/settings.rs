@@ -39,8 +39,8 @@ pub struct Settings {
     pub amqp: OptionalListener,
     /// `listener.amqp.consumer_timeout`.
     pub amqp_consumer_timeout: Option<Span>,
-    /// `limits.client_bytes`, if it is set.
-    pub client_bytes: Option<super::ByteSize>,
+    /// The keys in `limits` that [`Config`] lacks.
+    pub capacity: CapacityConfig,
     /// The keys in `listener.sqs`.
     pub sqs: OptionalListener,
     /// The keys in `listener.console`, except for its host.
@@ -60,6 +60,22 @@ pub struct Settings {
     /// The keys in `remote`.
     pub remote: RemoteConfig,
     pub(super) proxies: ProxyConfig,
+}
+
+/// Further limits on what clients use together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CapacityConfig {
+    /// The memory for connections, calls and their buffers, if it is set.
+    pub client_bytes: Option<ByteSize>,
+    /// The most idempotent producers that may write to one partition within ten minutes.
+    pub producers_per_partition: u32,
+}
+
+impl Default for CapacityConfig {
+    fn default() -> Self {
+        Self { client_bytes: None, producers_per_partition: 100_000 }
+    }
 }
 
 /// Where mirrors find their sources, and how fast they copy.
@@ -238,8 +254,12 @@ impl Settings {
                 insert(&mut text, &id.section(), "proxy_from", &proxies);
             }
         }
-        if let Some(bytes) = &self.client_bytes {
+        if let Some(bytes) = &self.capacity.client_bytes {
             insert(&mut text, "limits", "client_bytes", bytes);
+        }
+        let producers = self.capacity.producers_per_partition;
+        if producers != CapacityConfig::default().producers_per_partition {
+            insert(&mut text, "limits", "producers_per_partition", &producers);
         }
         if self.respread != RespreadConfig::default() {
             insert(&mut text, "replicas", "respread_after", &self.respread.after);

@@ -55,7 +55,7 @@ limits! {
     PartitionBytes "in_flight_bytes_per_partition": "bytes in flight for one partition (limits.in_flight_bytes_per_partition)", "add partitions, or raise limits.in_flight_bytes_per_partition";
     PartitionRate "partition_rate": "bytes per second for one partition (limits.partition_rate_max)", "add partitions, or raise limits.partition_rate_max";
     WriteQueue "write_queue": "batches that wait for a partition or the disk", "check the disk, or make producers send larger batches";
-    Producers "producers": "active producers or open transactions in one partition", "reuse producers, or add partitions";
+    Producers "producers": "active producers or open transactions in one partition (limits.producers_per_partition)", "reuse producers, or raise limits.producers_per_partition";
     RecordsCalls "records_calls": "concurrent ProduceRecords and FetchRecords calls", "use the streaming calls";
     GroupCalls "group_calls": "concurrent consumer group calls", "add brokers";
     Subscriptions "subscriptions": "concurrent subscriptions", "spread the subscribers over more brokers";

@@ -52,6 +52,7 @@ pub(super) fn default_client_bytes(config: &Config) -> u64 {
 /// The effective value of `limits.client_bytes`.
 pub(crate) fn client_bytes(settings: &Settings) -> u64 {
     settings
+        .capacity
         .client_bytes
         .map_or_else(|| default_client_bytes(settings) + tls_bytes(settings), |bytes| bytes.0)
 }

@@ -85,7 +85,7 @@ pub(crate) fn propose_error(
         ProposeError::NotLeader { .. } => cluster.not_leader(group),
         ProposeError::Rejected(ErrorCode::ResourceExhausted) => core.limits.refuse_with(
             Limit::Producers,
-            &format!("{} already tracks the maximum number of active producers", name()),
+            &format!("{} already tracks the maximum number of active producers (limits.producers_per_partition)", name()),
         ),
         ProposeError::Rejected(ErrorCode::PolicyViolation) => {
             read_only(&cluster.machine(), group.topic)

@@ -27,7 +27,7 @@ pub(crate) mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
@@ -83,6 +83,7 @@ struct Shared {
     cache: Arc<CacheBudget>,
     reads: Option<Arc<Throttle>>,
     background: Arc<BackgroundThrottle>,
+    producers_max: Arc<AtomicU32>,
     proposals: Arc<ProposalSlots>,
     started: Instant,
     peers: Arc<Peers>,
@@ -180,6 +181,7 @@ impl Node {
             cache: Arc::new(CacheBudget::new(config.tail_cache_bytes as u64)),
             reads: Throttle::new(config.read_rate_max).map(Arc::new),
             background: BackgroundThrottle::new(config.bulk),
+            producers_max: Arc::default(),
             proposals: Arc::new(ProposalSlots::new(peers.hooks())),
             started: Instant::now(),
             config,
@@ -265,6 +267,12 @@ impl Node {
     #[must_use]
     pub fn bucket(&self) -> Option<&Arc<Bucket>> {
         self.shared.bucket.get()
+    }
+
+    /// Lets the partitions that this node leads admit up to `max` recent producers. Call this only once
+    /// the cluster has reached [`FeatureLevel::PRODUCERS`](tidelog_types::FeatureLevel::PRODUCERS).
+    pub fn set_producers_max(&self, max: u32) {
+        self.shared.producers_max.store(max, Ordering::Relaxed);
     }
 
     /// Lets small writes share one fsync of the journal while at least `partitions_min` partitions

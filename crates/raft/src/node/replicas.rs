@@ -101,6 +101,7 @@ impl Node {
         let (controls, sent) = mpsc::channel(QUEUE_REQUESTS_MAX);
         let clock = Arc::clone(&self.shared.env.clock);
         let limits = NodeLimits {
+            producers_max: Arc::clone(&self.shared.producers_max),
             background: Arc::clone(&self.shared.background),
             peers: Arc::clone(&self.shared.peers),
         };

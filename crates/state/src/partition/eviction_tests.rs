@@ -116,3 +116,23 @@ fn idle_producers_expire_only_beyond_a_tenth_of_the_table() {
         [None, Some((ProducerEpoch(0), 1)), Some((ProducerEpoch(0), 1))]
     );
 }
+
+#[test]
+fn a_higher_limit_keeps_every_recent_producer_through_a_snapshot_and_shrinks_later() {
+    const MANY: u32 = 100_000;
+    let mut leader = Leader::with_limits(Limits::default());
+    leader.sequencer.set_producers_max(MANY);
+    (0..MANY).for_each(|producer| leader.append(producer.into(), 0));
+    assert_eq!(leader.offer(MANY.into(), 1), FULL);
+
+    let restored = Machine::decode(&leader.machine.encode()).unwrap();
+    assert!(restored == leader.machine);
+    // The next leader has the lower limit.
+    leader.sequencer.set_producers_max(0);
+    assert!(
+        (0..MANY)
+            .all(|producer| matches!(leader.offer(producer.into(), 1), Decision::Duplicate { .. }))
+    );
+    leader.append(MANY.into(), PRODUCER_KEPT_MS_MIN);
+    assert_eq!(leader.machine.producers(), super::PRODUCERS_MAX as usize);
+}

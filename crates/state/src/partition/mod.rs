@@ -31,7 +31,7 @@
 //! a sequence number, and the partition remembers the last five batches of each producer. That
 //! table is replicated state, so it survives restarts and leader changes. The sequencer checks a
 //! batch against the table plus the batches in flight. Unlike in Kafka, the table is bounded
-//! ([`PRODUCERS_MAX`]). If it is full of producers that could still retry, a new producer is
+//! ([`Sequencer::set_producers_max`]). If it is full of producers that could still retry, a new producer is
 //! rejected, because evicting one could duplicate records.
 //!
 //! # Transactions

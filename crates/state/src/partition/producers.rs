@@ -1,7 +1,8 @@
 //! The state that a partition keeps to deduplicate the batches of idempotent producers (KIP-98).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
 use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp, batch};
 
@@ -9,9 +10,8 @@ use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp, bat
 /// flight.
 pub const BATCHES_REMEMBERED: usize = 5;
 
-/// The maximum number of producers tracked per partition. Tracking 10,000 takes about 3 MB. With a
-/// lower limit, new producers are rejected with `RESOURCE_EXHAUSTED` sooner. A higher limit needs
-/// more memory and makes snapshots larger.
+/// The number of producers above which a partition forgets those that can no longer retry. It is also
+/// the most recent producers that a leader admits, unless it is given a higher limit.
 pub const PRODUCERS_MAX: u32 = 10_000;
 
 /// How long a partition remembers a producer after its last write: 24 hours, measured by the append
@@ -96,12 +96,13 @@ pub(super) struct BatchMetadata {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Producer {
     pub(super) epoch: ProducerEpoch,
-    pub(super) batches: VecDeque<BatchMetadata>,
+    /// A short-lived producer often writes only one, which needs no allocation.
+    pub(super) batches: SmallVec<[BatchMetadata; 1]>,
 }
 
 impl Producer {
     fn last(&self) -> &BatchMetadata {
-        self.batches.back().expect("a producer has at least one batch")
+        self.batches.last().expect("a producer has at least one batch")
     }
 
     pub(super) fn append_time(&self) -> Timestamp {
@@ -125,8 +126,8 @@ impl Producer {
 /// table. The leader's sequencer keeps its own copy, and updates it when it learns that an entry
 /// was applied.
 ///
-/// Invariants: there are at most `producers_max` producers, and `by_age` lists each of them once,
-/// under its last append time.
+/// Invariants: the table exceeds `producers_max` only if all its producers could still retry at the last
+/// append. The leader decides by how much. `by_age` lists each producer once, under its last append time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ProducerTable {
     limits: Limits,
@@ -174,18 +175,16 @@ impl ProducerTable {
         let mut producer = self
             .remove(id)
             .filter(|known| known.epoch == epoch)
-            .unwrap_or(Producer { epoch, batches: VecDeque::with_capacity(BATCHES_REMEMBERED) });
+            .unwrap_or(Producer { epoch, batches: SmallVec::new() });
         if producer.batches.len() == BATCHES_REMEMBERED {
-            producer.batches.pop_front();
+            producer.batches.remove(0);
         }
-        producer.batches.push_back(BatchMetadata {
-            base_sequence,
-            count,
-            base_offset,
-            append_time,
-        });
+        producer.batches.push(BatchMetadata { base_sequence, count, base_offset, append_time });
         self.insert(id, producer);
-        while self.producers.len() > self.limits.producers_max as usize {
+        let evictable = Timestamp(append_time.0.saturating_sub(PRODUCER_KEPT_MS_MIN));
+        while self.len() > self.limits.producers_max as usize
+            && self.by_age.first().is_some_and(|(last, _)| *last <= evictable)
+        {
             self.forget_oldest();
         }
     }
@@ -197,7 +196,7 @@ impl ProducerTable {
         let kept = self.remove(marked.id).filter(|producer| producer.epoch >= marked.epoch);
         let Some(mut producer) = kept else { return };
         let evictable = Timestamp(now.0.saturating_sub(PRODUCER_KEPT_MS_MIN));
-        let last = producer.batches.back_mut().expect("a producer has at least one batch");
+        let last = producer.batches.last_mut().expect("a producer has at least one batch");
         last.append_time = last.append_time.min(evictable);
         self.insert(marked.id, producer);
     }
@@ -289,14 +288,14 @@ mod tests {
 
     #[test]
     fn the_oldest_producer_is_evicted_first_then_the_lowest_id() {
-        let limits = Limits { producers_max: 2, expiry_ms: 1_000 };
+        let limits = Limits { producers_max: 2, expiry_ms: 2 * PRODUCER_KEPT_MS_MIN };
         let mut table = ProducerTable::new(limits);
-        for (id, time) in [(7, 10), (3, 10), (5, 20)] {
+        for (id, time) in [(7, 10), (3, 10), (5, 10 + PRODUCER_KEPT_MS_MIN)] {
             table.append(batch_id(id, 0, 1), Offset(0), Timestamp(time));
         }
         let ids: Vec<_> = table.iter().map(|(id, _)| id.0).collect();
         assert_eq!(ids, [5, 7]);
-        table.append(batch_id(9, 0, 1), Offset(0), Timestamp(1_011));
+        table.append(batch_id(9, 0, 1), Offset(0), Timestamp(11 + 2 * PRODUCER_KEPT_MS_MIN));
         let ids: Vec<_> = table.iter().map(|(id, _)| id.0).collect();
         assert_eq!(ids, [5, 9], "7 has expired");
     }

@@ -121,7 +121,8 @@ fn encode_without_mode(machine: &Machine) -> Vec<u8> {
     writer.i64(machine.append_time.0);
     writer.u64(machine.ordinal_next);
     let limits = machine.producers.limits();
-    writer.u32(limits.producers_max);
+    // The format has no table above its limit, so a larger one states its size as the limit.
+    writer.u32(limits.producers_max.max(machine.producers.len() as u32));
     writer.i64(limits.expiry_ms);
     writer.list(machine.epochs.starts().iter(), |writer, (term, first)| {
         writer.u64(term.0);
@@ -162,7 +163,7 @@ fn decode_without_mode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     let high_watermark = Offset(reader.u64()?);
     let append_time = Timestamp(reader.i64()?);
     let ordinal_next = reader.u64()?;
-    let limits = Limits { producers_max: reader.u32()?, expiry_ms: reader.i64()? };
+    let mut limits = Limits { producers_max: reader.u32()?, expiry_ms: reader.i64()? };
     let starts = reader.list(|reader| Ok((Term(reader.u64()?), Offset(reader.u64()?))))?;
     let producers = reader.ascending_by_key(read_producer)?;
     let has_compaction = reader.version() > VERSION_WITHOUT_COMPACTION;
@@ -191,6 +192,9 @@ fn decode_without_mode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         return Err(malformed);
     }
     let epochs = Epochs::from_starts(starts).ok_or(malformed)?;
+    if producers.len() == limits.producers_max as usize {
+        limits.producers_max = limits.producers_max.min(super::PRODUCERS_MAX);
+    }
     let mut table = ProducerTable::new(limits);
     producers.into_iter().for_each(|(id, producer)| table.insert(id, producer));
     let producers = table;

@@ -13,6 +13,7 @@ mod steady_clock;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,6 +65,7 @@ const RESTART_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct NodeLimits {
     pub(crate) background: Arc<BackgroundThrottle>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) producers_max: Arc<AtomicU32>,
 }
 
 /// The state of the sequencer task.
@@ -310,6 +312,7 @@ impl SequencerTask {
     fn offer(&mut self, batch: Bytes, info: Info, kind: AppendKind, reply: Reply) {
         let now = self.steady_clock.read(self.clock.now());
         let sequencer = self.sequencer.as_mut().expect("checked by the caller");
+        sequencer.set_producers_max(self.limits.producers_max.load(Ordering::Relaxed));
         let decision = match self.mode.check(kind) {
             Verdict::Later => Decision::Hold,
             Verdict::Refused => sequencer.refuse(&info, ErrorCode::PolicyViolation),

@@ -9,6 +9,12 @@ use crate::partition::producers::{
 };
 
 impl Sequencer {
+    /// Admits up to `max` recent producers, if that is more than the partition's own limit. It needs
+    /// the feature level `producers`: an older replica would forget producers that can still retry.
+    pub const fn set_producers_max(&mut self, max: u32) {
+        self.producers_max = max;
+    }
+
     /// Rejects a batch with `code`, unless it is a retry of a batch that was written. The producer
     /// would otherwise report a failure for records that are in the log.
     #[must_use]
@@ -54,7 +60,7 @@ impl Sequencer {
         // Clients treat DUPLICATE_SEQUENCE_NUMBER as success. Return it only if the whole batch
         // precedes the oldest batch that the partition remembers for this producer. A batch that
         // overlaps the remembered ones has different boundaries, and may contain unwritten records.
-        let oldest = applied.and_then(|producer| producer.batches.front());
+        let oldest = applied.and_then(|producer| producer.batches.first());
         Decision::Reject(match oldest {
             Some(oldest) if batch_id.precedes(oldest.base_sequence) => ErrorCode::DuplicateSequence,
             _ => ErrorCode::OutOfOrderSequence,
@@ -63,7 +69,7 @@ impl Sequencer {
 
     /// Whether `producer` fits in the table without evicting a producer that may still retry.
     fn has_capacity_for(&self, producer: ProducerId, now: Timestamp) -> bool {
-        let max = self.producers.limits().producers_max as usize;
+        let max = self.producers.limits().producers_max.max(self.producers_max) as usize;
         let unknown = |id: &_| self.producers.find(*id).is_none();
         let arriving = self.overlay.producers().chain([producer]).filter(unknown).count();
         let Some(excess) = (self.producers.len() + arriving).checked_sub(max + 1) else {

@@ -21,9 +21,10 @@ pub(super) fn rows() -> Vec<Row> {
             "`RESOURCE_EXHAUSTED` with a retry delay",
         )
         .reported(Limit::WriteQueue),
-        row(
+        keyed(
             "producers that wrote to a partition in the last 10 minutes",
-            tidelog_state::partition::PRODUCERS_MAX.to_string(),
+            crate::config::CapacityConfig::default().producers_per_partition.to_string(),
+            "limits.producers_per_partition",
             "`RESOURCE_EXHAUSTED` for a new producer",
         )
         .reported(Limit::Producers),
