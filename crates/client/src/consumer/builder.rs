@@ -187,8 +187,11 @@ impl ConsumerBuilder {
 
     /// Sets how long a partition or the coordinator can be unavailable before the consumer reports
     /// an error. It keeps retrying afterwards. The default is 60 s.
+    ///
+    /// Unless this is set, a leader that keeps refusing because of a limit is reported after 10 s.
     pub fn unavailable_timeout(mut self, within: Duration) -> Self {
         self.config.fetch.unavailable_timeout = within;
+        self.config.fetch.refusal_timeout = within;
         self
     }
 

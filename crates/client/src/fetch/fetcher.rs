@@ -21,7 +21,7 @@ use super::check::Checker;
 use super::route::{Route, Router};
 use super::window::Window;
 use super::{Chunk, ConsumedBytes, Credit, FetchPosition, Reservation, Sink, Source};
-use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Backoff, Leader};
+use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Backoff, Channel, Leader};
 use crate::{Error, Position, ReadError, ReadRecord, Until};
 
 /// The timeout for opening a fetch stream.
@@ -146,6 +146,7 @@ impl<O: Sink> Fetcher<O> {
     async fn read_all(&mut self) -> Result<(), ReadError> {
         let mut backoff = Backoff::short();
         let mut unknown = 0;
+        let mut refused_since = None;
         loop {
             let leader = self.leader();
             let mut problem = None;
@@ -164,7 +165,22 @@ impl<O: Sink> Fetcher<O> {
                 }
                 if self.last_response != last_response {
                     backoff = Backoff::short();
+                    refused_since = None;
                 }
+            }
+            if let Some(error) =
+                problem.take_if(|error| error.code() == Some(ErrorCode::ResourceExhausted))
+            {
+                let after = self.source.config.refusal_timeout;
+                if refused_since.get_or_insert_with(Instant::now).elapsed() >= after {
+                    return Err(ReadError::Unavailable {
+                        partition: self.name.clone(),
+                        after,
+                        source: Box::new(error),
+                    });
+                }
+                sleep(error.retry_after()).await;
+                problem = Some(error);
             }
             if let Some(error) = &problem {
                 let (topic, partition) = (&self.name.topic, self.name.partition.0);
@@ -245,11 +261,16 @@ impl<O: Sink> Fetcher<O> {
             Route::Follower(address) => address.clone(),
             _ => leader.address.to_string(),
         };
-        let outcome = self.run_stream(leader, address).await;
+        let channel = self
+            .source
+            .connections
+            .take(&self.source.cluster, address)
+            .map_err(|error| self.client(error))?;
+        let outcome = self.run_stream(leader, address, Channel::clone(&channel)).await;
         if let Err(Failure::Interrupted(error)) = &outcome
             && !matches!(error, Error::Refused(_))
         {
-            self.source.forget(address);
+            self.source.connections.forget(address, &channel);
         }
         match outcome {
             Err(Failure::Interrupted(_)) if self.router.leave_follower() => Err(Failure::Rerouted),
@@ -257,8 +278,12 @@ impl<O: Sink> Fetcher<O> {
         }
     }
 
-    async fn run_stream(&mut self, leader: &Leader, address: &str) -> Result<(), Failure> {
-        let channel = self.source.connection(address).map_err(|error| self.client(error))?;
+    async fn run_stream(
+        &mut self,
+        leader: &Leader,
+        address: &str,
+        channel: Channel,
+    ) -> Result<(), Failure> {
         let (requests, outgoing) = mpsc::unbounded_channel();
         self.window.read(self.consumed.take());
         let credit_bytes = self.window.open();

@@ -12,24 +12,24 @@
 //! ```
 
 mod check;
+mod connections;
 mod fetcher;
 mod route;
 mod window;
 
-use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_types::sync::MutexExt;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
 
 pub(crate) use fetcher::Fetcher;
 
-use crate::cluster::{Channel, Cluster};
-use crate::{Error, ReadError, ReadRecord, Until};
+use self::connections::Connections;
+use crate::cluster::Cluster;
+use crate::{ReadError, ReadRecord, Until};
 
 /// The lower and upper bounds on one partition's share of the fetch buffer.
 const CREDIT_BYTES_MIN: usize = 64 << 10;
@@ -58,6 +58,8 @@ pub(crate) struct FetchConfig {
     pub(crate) min_bytes: u32,
     pub(crate) max_bytes: u32,
     pub(crate) unavailable_timeout: Duration,
+    /// How long a leader may refuse a stream because of one of its limits.
+    pub(crate) refusal_timeout: Duration,
     pub(crate) decompressed_bytes_max: usize,
 }
 
@@ -70,36 +72,23 @@ impl Default for FetchConfig {
             min_bytes: 1,
             max_bytes: 1 << 20,
             unavailable_timeout: Duration::from_secs(60),
+            refusal_timeout: Duration::from_secs(10),
             decompressed_bytes_max: 64 << 20,
         }
     }
 }
 
-/// The state shared by the fetchers of one consumer or reader, including one connection per broker.
+/// The state shared by the fetchers of one consumer or reader.
 #[derive(Debug)]
 pub(crate) struct Source {
     cluster: Arc<Cluster>,
     config: FetchConfig,
-    connections: Mutex<HashMap<String, Channel>>,
+    connections: Connections,
 }
 
 impl Source {
     pub(crate) fn new(cluster: Arc<Cluster>, config: FetchConfig) -> Self {
-        Self { cluster, config, connections: Mutex::default() }
-    }
-
-    fn connection(&self, address: &str) -> Result<Channel, Error> {
-        let mut connections = self.connections.locked();
-        if let Some(channel) = connections.get(address) {
-            return Ok(channel.clone());
-        }
-        let channel = self.cluster.dial(address)?;
-        connections.insert(address.to_owned(), channel.clone());
-        Ok(channel)
-    }
-
-    fn forget(&self, address: &str) {
-        self.connections.locked().remove(address);
+        Self { cluster, config, connections: Connections::default() }
     }
 }
 

@@ -85,8 +85,11 @@ impl ReaderBuilder {
 
     /// Sets how long a partition can be unavailable before the reader reports an error. The default
     /// is 60 s.
+    ///
+    /// Unless this is set, a leader that keeps refusing because of a limit is reported after 10 s.
     pub fn unavailable_timeout(mut self, within: Duration) -> Self {
         self.config.unavailable_timeout = within;
+        self.config.refusal_timeout = within;
         self
     }
 

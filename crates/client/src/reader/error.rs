@@ -44,7 +44,8 @@ pub enum ReadError {
         #[source]
         source: BatchError,
     },
-    /// The partition had no reachable leader for longer than the configured `unavailable_timeout`.
+    /// The partition had no reachable leader, or its leader was at a limit, for longer than the
+    /// configured `unavailable_timeout`.
     #[error("{partition} has been unavailable for {} s", .after.as_secs())]
     Unavailable {
         /// The partition.
