@@ -134,6 +134,7 @@ impl Log {
         }
         let noted = env.votes.delete_now(group);
         noted.map_err(OpenError::failed("update votes.log for the deletion of", dir.clone()))?;
+        env.votes.journal().close_deleted(group);
         for dir in [dir.clone(), sibling_dir(env, group, "new"), sibling_dir(env, group, "old")] {
             disk::remove_tree(&*env.disk, &dir).map_err(io("remove"))?;
         }

@@ -205,6 +205,18 @@ fn a_recreated_log_does_not_get_the_entries_of_the_deleted_one() {
 }
 
 #[test]
+fn the_journal_keeps_no_file_of_a_deleted_log_open() {
+    let mut it = Fixture::new();
+    it.round();
+    let before = it.disk.handles();
+    for log in it.logs.drain(..) {
+        log.retire();
+        Log::delete(&it.node.env, log.group()).unwrap();
+    }
+    assert_eq!(before - it.disk.handles(), LOGS as usize);
+}
+
+#[test]
 fn truncated_entries_do_not_come_back() {
     let it = Fixture::new();
     it.round();
