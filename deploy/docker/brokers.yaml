@@ -20,9 +20,9 @@ x-broker: &broker
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   ulimits:
-    nofile: {soft: 16384, hard: 16384}
-  # A broker uses at most 2724 MiB with 128 connections, plus 1 MiB per replica (docs/limits.md).
-  mem_limit: 4g
+    nofile: {soft: 65536, hard: 65536}
+  # A broker uses at most 4684 MiB with the default limits, plus 1 MiB per replica (docs/limits.md).
+  mem_limit: 6g
   logging:
     driver: json-file
     options: {max-size: 10m, max-file: "3"}
@@ -38,7 +38,6 @@ x-broker: &broker
 x-environment: &environment
   # Must be the same on all three brokers.
   TIDELOG_INITIAL_BROKERS: 1@broker1:7171,2@broker2:7171,3@broker3:7171
-  TIDELOG_LIMITS_CONNECTIONS: "128"
   TIDELOG_NETWORK_BRIDGE_CLIENT_BIND: "0.0.0.0:7071"
   TIDELOG_NETWORK_BRIDGE_KAFKA_BIND: "0.0.0.0:9092"
   TIDELOG_LISTENER_CLIENT_BIND: "0.0.0.0:17071"

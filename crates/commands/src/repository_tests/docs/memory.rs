@@ -43,13 +43,13 @@ fn the_deployments_state_the_computed_memory_bound_and_allow_for_it() {
         ("docs/sizing.md", row(256)),
         ("docs/sizing.md", row(128)),
         ("docs/deploy/kubernetes.md", with_defaults.clone()),
-        ("deploy/kubernetes/statefulset.yaml", with_defaults),
+        ("deploy/kubernetes/statefulset.yaml", with_defaults.clone()),
         (
             "deploy/kubernetes/statefulset.yaml",
             format!("limits: {{memory: {}Gi}}", gibibytes(default)),
         ),
-        ("deploy/docker/brokers.yaml", format!("{} MiB with 128 connections", mebibytes(128))),
-        ("deploy/docker/brokers.yaml", format!("mem_limit: {}g", gibibytes(128))),
+        ("deploy/docker/brokers.yaml", with_defaults),
+        ("deploy/docker/brokers.yaml", format!("mem_limit: {}g", gibibytes(default))),
     ] {
         let page = Page::read(path).expect(path);
         assert!(page.text.contains(&expected), "{path} must say {expected:?}");

@@ -110,9 +110,9 @@ impl ShareGroup {
                     ));
                 }
             }
-            members.update(&self.name, member, known.as_ref()).inspect_err(|_| {
-                self.queues.session.core.limits.report(Limit::QueueConsumers, None)
-            })
+            members
+                .update(&self.name, member, known.as_ref())
+                .inspect_err(|_| self.cluster.limits.report(Limit::QueueConsumers, None))
         })
     }
 
