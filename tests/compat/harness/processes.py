@@ -161,6 +161,14 @@ class Process:
         fields = Path(f"/proc/{self._child.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
+    def memory(self, field: str = "VmRSS") -> int:
+        """Returns the resident bytes, or their peak for "VmHWM". Linux only."""
+        status = Path(f"/proc/{self._child.pid}/status").read_text()
+        return int(status.partition(f"{field}:")[2].split()[0]) << 10
+
+    def open_files(self) -> int:
+        return len(list(Path(f"/proc/{self._child.pid}/fd").iterdir()))
+
     def _describe_exit(self) -> str:
         tail = self.stderr()[-4000:]
         return f"the process exited with {self._child.returncode}; {self._stderr} ends:\n{tail}"

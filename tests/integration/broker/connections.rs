@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-use crate::cluster::{Cluster, WAIT_MAX};
+use crate::cluster::{Cluster, WAIT_MAX, eventually};
 use crate::raw::{GOAWAY, INITIAL_WINDOW_SIZE, PING, Raw, SETTINGS, WINDOW_BYTES, WINDOW_UPDATE};
 
 /// A call that takes this long is considered blocked. Normal calls take a few milliseconds.
@@ -77,7 +77,7 @@ async fn http2_is_told_every_limit_and_what_crosses_one_is_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_and_streams_beyond_the_limit_wait_for_a_place() {
+async fn a_connection_beyond_the_limit_is_refused_and_a_stream_waits() {
     let (mut cluster, address, _) = start(16).await;
     let mut held = Vec::new();
     for _ in 0..16 {
@@ -86,20 +86,25 @@ async fn connections_and_streams_beyond_the_limit_wait_for_a_place() {
         raw.frame().await.unwrap();
         held.push(raw);
     }
-    let list = async {
-        let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
-        let channel = endpoint.unwrap().connect().await.unwrap();
-        let client =
-            tidelog_proto::v1::metadata_service_client::MetadataServiceClient::new(channel);
-        client.clone().list_topics(ListTopicsRequest::default()).await.map(drop)
-    };
-    let mut list = Box::pin(list);
-    assert!(timeout(A_WHILE, &mut list).await.is_err(), "there was no place");
+    // Refused clients cannot keep an operator out of the reserve.
+    let mut refused = Vec::new();
+    for _ in 0..20 {
+        let mut raw = Raw::open(&address).await;
+        raw.frame().await.unwrap();
+        refused.push(raw);
+    }
+    timeout(WAIT_MAX, refused[0].until_closed()).await.unwrap();
+    cluster.metadata(1).await.list_topics(ListTopicsRequest::default()).await.unwrap();
+
+    let mut log = cluster.log(1).await;
+    let error = Error::from_status(&log.produce(pending()).await.unwrap_err()).unwrap();
+    assert_eq!(error.error_code(), Ok(ErrorCode::ResourceExhausted));
+    assert!(error.message.contains("limits.connections"), "{error:?}");
     held.pop();
-    timeout(WAIT_MAX, list).await.expect("a place is given on").unwrap();
+    eventually("the connection gets the free slot", async || log.produce(pending()).await.is_ok()).await;
     held.clear();
 
-    // The stream limit of a single connection works the same way.
+    // HTTP/2 makes a stream wait at the limit of its connection.
     let log = cluster.log(1).await;
     let mut streams = Vec::new();
     for _ in 0..limits::STREAMS_PER_CONNECTION_MAX {
@@ -110,6 +115,7 @@ async fn connections_and_streams_beyond_the_limit_wait_for_a_place() {
     let mut one_more = log.clone();
     let mut one_more = Box::pin(one_more.produce(pending()));
     assert!(timeout(A_WHILE, &mut one_more).await.is_err(), "there was no place");
+    assert_eq!(cluster.metric(1, r#"tidelog_limit_reached_total{limit="calls_per_connection"}"#).await, 1);
     streams.pop();
     timeout(WAIT_MAX, one_more).await.expect("a place is given on").unwrap();
     cluster.stop_all().await;
