@@ -101,7 +101,8 @@ async fn a_connection_beyond_the_limit_is_refused_and_a_stream_waits() {
     assert_eq!(error.error_code(), Ok(ErrorCode::ResourceExhausted));
     assert!(error.message.contains("limits.connections"), "{error:?}");
     held.pop();
-    eventually("the connection gets the free slot", async || log.produce(pending()).await.is_ok()).await;
+    eventually("the connection gets the free slot", async || log.produce(pending()).await.is_ok())
+        .await;
     held.clear();
 
     // HTTP/2 makes a stream wait at the limit of its connection.
@@ -115,7 +116,10 @@ async fn a_connection_beyond_the_limit_is_refused_and_a_stream_waits() {
     let mut one_more = log.clone();
     let mut one_more = Box::pin(one_more.produce(pending()));
     assert!(timeout(A_WHILE, &mut one_more).await.is_err(), "there was no place");
-    assert_eq!(cluster.metric(1, r#"tidelog_limit_reached_total{limit="calls_per_connection"}"#).await, 1);
+    assert_eq!(
+        cluster.metric(1, r#"tidelog_limit_reached_total{limit="calls_per_connection"}"#).await,
+        1
+    );
     streams.pop();
     timeout(WAIT_MAX, one_more).await.expect("a place is given on").unwrap();
     cluster.stop_all().await;

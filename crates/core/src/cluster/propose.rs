@@ -17,6 +17,7 @@ use tracing::debug;
 
 use super::route::{LeaderCall, Policy, Repeat};
 use super::{CATCH_UP_TIMEOUT, Cluster};
+use crate::Limit;
 
 /// The delay before a starting broker tries again to catch up.
 const CATCH_UP_DELAY: Duration = Duration::from_millis(50);

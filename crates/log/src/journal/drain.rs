@@ -99,7 +99,9 @@ impl Journal {
     /// Closes the segment of a deleted log, which would otherwise keep its file descriptor and its disk
     /// space until the next drain. Blocks.
     pub(crate) fn close_deleted(&self, group: RaftGroupId) {
-        let members = Vec::from_iter(self.state().files.iter().filter_map(|file| file.members.get(&group).cloned()));
+        let members = Vec::from_iter(
+            self.state().files.iter().filter_map(|file| file.members.get(&group).cloned()),
+        );
         for member in members {
             // The next drain sees a failure again, and handles it.
             let _ = member.sync.sync_journaled(&self.stats);

@@ -11,7 +11,6 @@ use super::setting_texts;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
-use crate::cluster::rejected;
 use crate::queues::{
     DeadLetterTarget, QualifiedName, Queue, QueueSettings, Start, exchange_resource, group_name,
     topic_name,
