@@ -14,7 +14,7 @@ from .crowds import API_VERSIONS, Connection, batch, endpoint, produce, produced
 pytestmark = [pytest.mark.scale, pytest.mark.tidelog_only]
 
 CONNECTIONS = 10_000
-DATA, HEADERS, RESET, SETTINGS, PING = 0, 1, 3, 4, 6
+DATA, HEADERS, RESET, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
 
 
 def frame(kind, flags, stream, payload=b""):
@@ -80,7 +80,8 @@ class Grpc(Client):
 
     async def greet(self):
         await self.send(PREFACE)
-        await self.frame()
+        while (await self.frame())[0] != WINDOW_UPDATE:
+            pass
         await self.send(frame(SETTINGS, 1, 0))
 
     async def frame(self):

@@ -200,6 +200,9 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     let mut documented = documented();
     // This one has a sample only after a Kafka request. `kafka::wire` checks it.
     assert!(documented.remove("tidelog_kafka_requests_total"));
+    // The same for AMQP and SQS. `tests/compat/scale` checks them.
+    assert!(documented.remove("tidelog_amqp_requests_total"));
+    assert!(documented.remove("tidelog_sqs_requests_total"));
     // This one has a sample only during a transaction. The end-to-end tests check it.
     assert!(documented.remove("tidelog_partition_open_transaction_seconds"));
     // These have a sample for each queue. The end-to-end tests check them.

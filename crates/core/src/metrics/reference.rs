@@ -61,6 +61,9 @@ fn names_follow_the_conventions_of_prometheus() {
             "commit",
             "reason",
             "result",
+            "limit",
+            "method",
+            "action",
         ];
         assert!(labels.iter().all(|label| known.contains(label)), "{name}: {labels:?}");
     }
