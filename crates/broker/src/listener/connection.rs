@@ -9,7 +9,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
 use tidelog_core::{Authenticator, BoxedIo, PeerCertificate, limits};
@@ -98,21 +98,20 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.intake.as_mut().is_some_and(|intake| intake.poll_ready(cx).is_pending()) {
-            return self.poll_io(cx, |_, _| Poll::Pending);
-        }
         let before = buffer.filled().len();
-        let polled = self.poll_io(cx, |io, cx| io.poll_read(cx, buffer));
+        let mut intake = self.intake.take();
+        let polled = self.poll_io(cx, |io, cx| match &mut intake {
+            Some(intake) => intake.poll_read(cx, buffer, |cx, buffer| io.poll_read(cx, buffer)),
+            None => io.poll_read(cx, buffer),
+        });
+        self.intake = intake;
         let (missing, timeout) = &mut self.preface;
         *missing = missing.saturating_sub(buffer.filled().len() - before);
         if *missing > 0 && polled.is_pending() && timeout.poll_unpin(cx).is_ready() {
             let message = "timed out waiting for the HTTP/2 preface";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)));
         }
-        ready!(polled)?;
-        Poll::Ready(
-            self.intake.as_mut().map_or(Ok(()), |intake| intake.record(&buffer.filled()[before..])),
-        )
+        polled
     }
 }
 

@@ -45,6 +45,11 @@ impl FrameScanner {
         }
     }
 
+    /// The bytes of that frame that have arrived, with its header.
+    pub(super) const fn arrived(&self) -> usize {
+        self.head_bytes + self.arriving().saturating_sub(self.missing)
+    }
+
     /// Returns `None` if `bytes` complete no frame.
     pub(super) fn scan(&mut self, mut bytes: &[u8]) -> Option<Completed> {
         let mut completed: Option<Completed> = None;

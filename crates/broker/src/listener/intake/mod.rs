@@ -26,6 +26,7 @@ use futures_util::task::AtomicWaker;
 use hyper::body::{Body as HttpBody, Frame};
 use tidelog_core::{ClientMemory, FrameMemory, Limit, Reservation, limits};
 use tidelog_types::sync::MutexExt;
+use tokio::io::ReadBuf;
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 use tonic::body::Body;
@@ -101,6 +102,8 @@ pub(super) struct Intake {
     /// The memory for the frame that is arriving, or the wait for it.
     frame_memory: Option<FrameMemory>,
     frame_wait: Option<BoxFuture<'static, FrameMemory>>,
+    /// The start of a frame that has no memory yet. HTTP/2 would allocate on seeing its length.
+    withheld: Bytes,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -112,12 +115,45 @@ impl Intake {
             last_call: Instant::now(),
             frame_memory: None,
             frame_wait: None,
+            withheld: Bytes::new(),
             pause: None,
         }
     }
 
+    /// Fills `buffer` for HTTP/2, with `read` for the socket.
+    pub(super) fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+        read: impl FnOnce(&mut Context<'_>, &mut ReadBuf<'_>) -> Poll<io::Result<()>>,
+    ) -> Poll<io::Result<()>> {
+        // HTTP/2 has passed all complete frames to their calls by now.
+        if self.unread.undrained.load(Ordering::SeqCst) == 0
+            && self.last_call.elapsed() > CALL_START_MAX
+        {
+            self.unread.subtract(usize::MAX);
+        }
+        ready!(self.poll_ready(cx));
+        if !self.withheld.is_empty() {
+            buffer.put_slice(&self.withheld.split_to(self.withheld.len().min(buffer.remaining())));
+            return Poll::Ready(Ok(()));
+        }
+        let before = buffer.filled().len();
+        ready!(read(cx, buffer))?;
+        self.record(&buffer.filled()[before..])?;
+        if self.frames.arriving() > FREE_BYTES && self.poll_ready(cx).is_pending() {
+            let kept = buffer.filled().len().saturating_sub(self.frames.arrived()).max(before);
+            self.withheld = Bytes::copy_from_slice(&buffer.filled()[kept..]);
+            buffer.set_filled(kept);
+            if kept == before {
+                return Poll::Pending;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
     /// Ready once the socket may be read.
-    pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         // A frame that has its memory must be completed, or it would keep other frames waiting.
         if self.frame_memory.is_some() {
             return Poll::Ready(());
@@ -138,11 +174,6 @@ impl Intake {
 
     fn poll_unread(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
-            if self.unread.undrained.load(Ordering::SeqCst) == 0
-                && self.last_call.elapsed() > CALL_START_MAX
-            {
-                self.unread.subtract(usize::MAX);
-            }
             if !self.unread.must_pause() {
                 self.pause = None;
                 return Poll::Ready(());
@@ -161,7 +192,7 @@ impl Intake {
     }
 
     /// Records bytes from the socket. Fails if there is no memory left for them.
-    pub(super) fn record(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn record(&mut self, bytes: &[u8]) -> io::Result<()> {
         let Some(completed) = self.frames.scan(bytes) else { return Ok(()) };
         self.frame_memory = None;
         if completed.has_headers {

@@ -3,6 +3,7 @@ use std::future::poll_fn;
 use futures_util::stream;
 use http_body_util::{BodyExt, StreamBody};
 use tidelog_core::Budget;
+use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -26,8 +27,19 @@ fn connect(memory: &Arc<ClientMemory>) -> Intake {
     intake
 }
 
+/// Reads up to `size` bytes. Returns `None` if the intake keeps HTTP/2 waiting.
+async fn read(intake: &mut Intake, socket: &mut &[u8], size: usize) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; size];
+    let mut buffer = ReadBuf::new(&mut bytes);
+    let read = poll_fn(|cx| {
+        intake.poll_read(cx, &mut buffer, |cx, buffer| Pin::new(&mut *socket).poll_read(cx, buffer))
+    });
+    timeout(10 * CALL_START_MAX, read).await.ok()?.unwrap();
+    Some(buffer.filled().to_vec())
+}
+
 async fn may_read(intake: &mut Intake) -> bool {
-    timeout(10 * CALL_START_MAX, poll_fn(|cx| intake.poll_ready(cx))).await.is_ok()
+    read(intake, &mut &[][..], 1).await.is_some()
 }
 
 #[test]
@@ -79,10 +91,19 @@ async fn large_frames_take_turns_while_memory_is_low() {
     let memory = memory();
     let _held = memory.hold(13 * MIB).unwrap();
     let bytes = frame(0, MIB);
-    let [mut first, mut second] = [(); 2].map(|()| connect(&memory));
-    first.record(&bytes[..100]).unwrap();
-    second.record(&bytes[..100]).unwrap();
-    assert!(may_read(&mut first).await && !may_read(&mut second).await);
-    first.record(&bytes[100..]).unwrap();
-    assert!(may_read(&mut second).await);
+    for size in [1, 4, 8, 9, 100] {
+        let [mut first, mut second] = [(); 2].map(|()| connect(&memory));
+        assert_eq!(read(&mut first, &mut &bytes[..], 100).await.unwrap(), bytes[..100]);
+        let mut socket = &bytes[..];
+        let mut seen = Vec::new();
+        while let Some(part) = read(&mut second, &mut socket, size).await {
+            seen.extend(part);
+        }
+        assert_eq!(seen.len(), 8 / size * size, "the read that completes the header is withheld");
+        first.record(&bytes[100..]).unwrap();
+        while seen.len() < bytes.len() {
+            seen.extend(read(&mut second, &mut socket, MIB).await.unwrap());
+        }
+        assert!(seen == bytes);
+    }
 }
