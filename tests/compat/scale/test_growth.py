@@ -16,7 +16,6 @@ pytestmark = [pytest.mark.scale, pytest.mark.tidelog_only]
 
 
 def cost_ms(cluster, operation, repeats):
-    cluster.settle()
     before = cluster.brokers[1].cpu_seconds()
     for _ in range(repeats):
         operation()
@@ -62,6 +61,7 @@ def test_topics(start, stack, report):
     costs = []
     for numbers in range(500), range(550, 5000):
         cluster.create([f"idle-{number}" for number in numbers])
+        cluster.settle()
         costs.append({name: cost_ms(cluster, *measured) for name, measured in operations.items()})
     assert cluster.metric("tidelog_limit_reached_total") == 0
     report(table("CPU ms with 500 and 5,000 topics", *costs))
@@ -73,9 +73,14 @@ def test_abandoned_groups(start, report):
     costs = []
     for numbers in range(2000), range(2000, 20_000):
         abandon(cluster, [f"console-{number}" for number in numbers], "orders", 12)
-        time.sleep(5)
-        costs.append(
-            {"one idle second, with lag measured": cost_ms(cluster, lambda: time.sleep(1), 20)}
-        )
+        # After a restart, the broker measures no lag until it is scraped.
+        cluster.brokers[1].stop()
+        cluster.start(1)
+        cluster.wait_until_healthy()
+        time.sleep(10)
+        unscraped = cost_ms(cluster, lambda: time.sleep(1), 20)
+        cluster.settle()
+        scraped = cost_ms(cluster, lambda: time.sleep(1), 20)
+        costs.append({"one idle second": unscraped, "the same while lag is measured": scraped})
     assert cluster.metric("tidelog_consumer_groups") == 20_000
     report(table("CPU ms with 2,000 and 20,000 abandoned groups", *costs))
