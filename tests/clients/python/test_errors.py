@@ -301,9 +301,15 @@ class ErrorTest(unittest.TestCase):
     def test_every_rpc_reports_overload_as_retriable(self):
         with self.saturated_broker():
             self.assertTrue(self.call("AdminService.ClusterHealth", {}))
-            reserved = ("Admin", "BrokerAdmin", "Connection", "Metadata", "Security", "TopicAdmin")
+            self.call("GroupService.ListGroups", {})
+            self.call("QueueService.ListQueues", {})
+            of_applications = (
+                "CauseService.", "KeyService.", "QueueBackupService.", ".Produce", "LogService.Fetch",
+                ".Init", ".Commit", ".EndTransaction", ".Heartbeat", ".Subscribe", ".Send",
+                ".Receive", ".Settle", ".Work", ".RegisterSchema", ".ExportToMirror",
+            )
             for name in self.methods:
-                if name.split("Service.")[0] in reserved:
+                if not any(part in name for part in of_applications):
                     continue
                 with self.subTest(name):
                     error = self.error(name, {}, Code.RESOURCE_EXHAUSTED)

@@ -88,13 +88,22 @@ async fn a_connection_beyond_the_limit_is_refused_and_a_stream_waits() {
     }
     // Refused clients cannot keep an operator out of the reserve.
     let mut refused = Vec::new();
-    for _ in 0..20 {
+    for _ in 0..=limits::RESERVED_CONNECTIONS_MAX {
         let mut raw = Raw::open(&address).await;
         raw.frame().await.unwrap();
         refused.push(raw);
     }
     timeout(WAIT_MAX, refused[0].until_closed()).await.unwrap();
     cluster.metadata(1).await.list_topics(ListTopicsRequest::default()).await.unwrap();
+
+    // Applications that keep reconnecting replace each other, and not the possible operators.
+    let mut applications = Vec::new();
+    for _ in 0..=limits::RESERVED_CONNECTIONS_MAX {
+        let mut log = cluster.log(1).await;
+        log.produce(pending()).await.unwrap_err();
+        applications.push(log);
+    }
+    refused.last_mut().unwrap().settle().await;
 
     let mut log = cluster.log(1).await;
     let error = Error::from_status(&log.produce(pending()).await.unwrap_err()).unwrap();

@@ -2,10 +2,11 @@
 //!
 //! A client beyond the limit must learn that at once, and an operator must still get in. So the broker
 //! accepts every connection. If it has no slot, it closes the connection, or puts one that may be an
-//! operator's in a small reserve. There the newest connection replaces the oldest, so that refused
-//! clients cannot occupy it.
+//! operator's in a small reserve. There a new connection replaces one that has shown itself to be
+//! an application's, or else the oldest, so that refused clients cannot occupy it.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use tidelog_core::{ClientMemory, Core, Endpoint, Error, Limit, Reservation, limits};
@@ -30,12 +31,16 @@ pub(crate) struct Slot {
     slots: Arc<Slots>,
     bytes: usize,
     regular: OnceLock<(OwnedSemaphorePermit, Option<Reservation>)>,
+    is_application: AtomicBool,
     is_evicted: watch::Sender<bool>,
 }
 
 impl Slots {
     pub(crate) fn new(max: usize, limit: Limit) -> Arc<Self> {
-        let reserve_max = (max / 4).min(limits::RESERVED_CONNECTIONS_MAX);
+        Self::with_reserve(max, limit, 0)
+    }
+
+    fn with_reserve(max: usize, limit: Limit, reserve_max: usize) -> Arc<Self> {
         Arc::new(Self {
             free: Arc::new(Semaphore::new(max)),
             limit,
@@ -56,7 +61,12 @@ impl Slots {
                 "the limit of open files allows fewer connections than limits.connections"
             );
         }
-        Self::new(connections, Limit::Connections)
+        let spare_files = open_files.map_or(usize::MAX, |files| (files / 8) as usize);
+        Self::with_reserve(
+            connections,
+            Limit::Connections,
+            spare_files.min(limits::RESERVED_CONNECTIONS_MAX),
+        )
     }
 
     /// Starts charging memory and reporting the limit. Call this before clients are accepted.
@@ -85,8 +95,12 @@ impl Slots {
         }
         let mut reserve = self.reserve.locked();
         reserve.retain(|slot| slot.upgrade().is_some_and(|slot| slot.regular.get().is_none()));
+        let application = reserve.iter().position(|slot| {
+            slot.upgrade().is_some_and(|slot| slot.is_application.load(Ordering::Relaxed))
+        });
         if reserve.len() >= self.reserve_max
-            && let Some(oldest) = reserve.pop_front().and_then(|slot| slot.upgrade())
+            && let Some(oldest) =
+                reserve.remove(application.unwrap_or(0)).and_then(|slot| slot.upgrade())
         {
             oldest.is_evicted.send_replace(true);
         }
@@ -103,14 +117,20 @@ impl Slots {
             slots: Arc::clone(self),
             bytes,
             regular,
+            is_application: AtomicBool::new(false),
             is_evicted: watch::Sender::new(false),
         })
     }
 }
 
 impl Slot {
-    /// Succeeds if the connection has a regular slot, or gets one now.
-    pub(crate) fn make_regular(&self) -> Result<(), Error> {
+    /// Admits an application's call if the connection has a regular slot, or gets one now.
+    pub(crate) fn admit_application(&self) -> Result<(), Error> {
+        self.is_application.store(true, Ordering::Relaxed);
+        self.make_regular()
+    }
+
+    fn make_regular(&self) -> Result<(), Error> {
         if self.regular.get().is_none() {
             let memory = self.slots.memory.get().expect("the slots of clients are attached");
             let permit = Arc::clone(&self.slots.free)

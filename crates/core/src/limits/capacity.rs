@@ -41,7 +41,7 @@ macro_rules! limits {
 }
 
 limits! {
-    Connections "connections": "client connections (limits.connections)", "see `tidelog connection list`, or raise limits.connections and allow twice as many open files";
+    Connections "connections": "client connections (limits.connections)", "see `tidelog connection list`; the limit is the lower of limits.connections and half of `ulimit -Hn`";
     InternalConnections "internal_connections": "connections on the internal listener", "keep clients away from that listener";
     HttpConnections "http_connections": "connections on the HTTP listener", "scrape and probe less often";
     CallsPerConnection "calls_per_connection": "concurrent calls on one connection", "make the client open more connections";

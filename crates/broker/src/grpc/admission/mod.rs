@@ -37,14 +37,27 @@ use crate::listener::connection::Remote;
 /// For all other methods, the client must send one message and then end the request.
 const STREAMS: [&str; 5] = ["Produce", "Fetch", "Subscribe", "Work", "ServerReflectionInfo"];
 
-/// The services that stay available when connections, calls or the clients' memory are used up.
-const ADMINISTRATION: [&str; 6] = [
-    "AdminService",
-    "BrokerAdminService",
-    "ConnectionService",
-    "MetadataService",
-    "SecurityService",
-    "TopicAdminService",
+/// The calls of applications, as prefixes of `Service/Method`. All others are administration, which
+/// stays available when connections, calls or the clients' memory are used up.
+const OF_APPLICATIONS: [&str; 18] = [
+    "CauseService/",
+    "GroupService/CommitOffsets",
+    "GroupService/Heartbeat",
+    "GroupService/Subscribe",
+    "KeyService/",
+    "LogService/Fetch",
+    "LogService/InitProducer",
+    "LogService/Produce",
+    "QueueBackupService/",
+    "QueueService/Receive",
+    "QueueService/Send",
+    "QueueService/Settle",
+    "QueueService/Work",
+    "MirrorService/ExportToMirror",
+    "SchemaService/RegisterSchema",
+    "TransactionService/CommitTransactionOffsets",
+    "TransactionService/EndTransaction",
+    "TransactionService/InitTransactions",
 ];
 
 /// Middleware that limits the number of concurrent gRPC calls to `limits.calls`.
@@ -133,14 +146,14 @@ fn admit(core: &Core, request: &Request<Body>) -> Result<(Permit, Arc<Budget>), 
     let Some(Remote::Client(client)) = request.extensions().get() else {
         unreachable!("the client listener accepts only clients");
     };
-    let service =
-        request.uri().path().strip_prefix("/tidelog.v1.").and_then(|path| path.split('/').next());
-    let is_administration = service.is_some_and(|service| ADMINISTRATION.contains(&service));
+    let method = request.uri().path().strip_prefix("/tidelog.v1.");
+    let is_administration = method
+        .is_some_and(|method| !OF_APPLICATIONS.iter().any(|prefix| method.starts_with(prefix)));
     let (_count, budget) = match request.extensions().get::<Session>() {
         None => core.admit_open_call()?,
         Some(_) if is_administration => (core.admit_admin_call()?, core.receive_budget()),
         Some(_) => {
-            client.slot.make_regular()?;
+            client.slot.admit_application()?;
             (core.admit_call()?, core.receive_budget())
         }
     };

@@ -46,8 +46,8 @@ pub(super) fn rows() -> Vec<Row> {
         .reported(Limit::Connections),
         row(
             "further connections, only for administration and the console",
-            format!("a quarter as many, at most {RESERVED_CONNECTIONS_MAX}"),
-            "the oldest is closed",
+            format!("{RESERVED_CONNECTIONS_MAX}, at most an eighth of the open files"),
+            "an application's is closed, or else the oldest",
         ),
         keyed(
             "memory of connections, calls and their buffers",
