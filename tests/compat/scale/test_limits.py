@@ -26,7 +26,7 @@ def test_3000_connections_are_served(start, stack):
 
 
 @pytest.mark.parametrize(("limit", "value"), [("connections", "16"), ("client_bytes", '"16MiB"')])
-def test_a_full_broker_refuses_reports_and_can_be_administered(start, stack, limit, value):
+def test_a_full_broker_refuses_reports_and_can_be_administered(start, stack, tmp_path, limit, value):
     cluster = start(f"limits.{limit} = {value}")
     with pytest.raises(ConnectionError):
         connect_all(stack, cluster.bootstrap, 1000)
@@ -35,6 +35,11 @@ def test_a_full_broker_refuses_reports_and_can_be_administered(start, stack, lim
     assert "kafka" in cluster.cli.run("connection", "list")
     assert Http(cluster).request("/").status == 200
     cluster.create(["orders"])
+    for kind in "group", "queue", "transaction", "schema", "mirror":
+        cluster.cli.run(kind, "list")
+    command = [*cluster.cli.command, "consume", "orders", "-g", "billing"]
+    member = stack.enter_context(Process(command, tmp_path / "member"))
+    member.wait_until(lambda: f"limits.{limit}" in member.stderr(), "the error", 45)
     assert cluster.brokers[1].stderr().count("has reached a limit") == 1
 
 
