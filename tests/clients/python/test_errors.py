@@ -304,9 +304,22 @@ class ErrorTest(unittest.TestCase):
             self.call("GroupService.ListGroups", {})
             self.call("QueueService.ListQueues", {})
             of_applications = (
-                "CauseService.", "KeyService.", "QueueBackupService.", ".Produce", "LogService.Fetch",
-                ".Init", ".Commit", ".EndTransaction", ".Heartbeat", ".Subscribe", ".Send",
-                ".Receive", ".Settle", ".Work", ".RegisterSchema", ".ExportToMirror",
+                "CauseService.",
+                "KeyService.",
+                "QueueBackupService.",
+                ".Produce",
+                "LogService.Fetch",
+                ".Init",
+                ".Commit",
+                ".EndTransaction",
+                ".Heartbeat",
+                ".Subscribe",
+                ".Send",
+                ".Receive",
+                ".Settle",
+                ".Work",
+                ".RegisterSchema",
+                ".ExportToMirror",
             )
             for name in self.methods:
                 if not any(part in name for part in of_applications):

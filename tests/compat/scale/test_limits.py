@@ -26,7 +26,9 @@ def test_3000_connections_are_served(start, stack):
 
 
 @pytest.mark.parametrize(("limit", "value"), [("connections", "16"), ("client_bytes", '"16MiB"')])
-def test_a_full_broker_refuses_reports_and_can_be_administered(start, stack, tmp_path, limit, value):
+def test_a_full_broker_refuses_reports_and_can_be_administered(
+    start, stack, tmp_path, limit, value
+):
     cluster = start(f"limits.{limit} = {value}")
     with pytest.raises(ConnectionError):
         connect_all(stack, cluster.bootstrap, 1000)
