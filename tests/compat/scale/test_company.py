@@ -78,7 +78,7 @@ def churn(cluster, stopped):
 def check_tools(cluster, members):
     assert len(cluster.cli.query("topic", "list")) >= len(TOPICS)
     assert len(cluster.cli.query("group", "list")) >= 5200
-    for path in "/", "/topics", "/groups", "/connections":
+    for path in "/", "/topics", "/groups", "/operations/connections":
         assert Http(cluster).request(path).status == 200, path
     wait_until(lambda: cluster.cli.succeeds("cluster", "health"), "a healthy cluster")
 
