@@ -308,11 +308,11 @@ impl<'a> Membership<'a> {
             _ if error.is_retriable() => debug!(%group, member, err = %error, "heartbeat failed"),
             _ => return Some(End::Refused(error)),
         }
-        let patience = match error.code() {
+        let report_after = match error.code() {
             Some(ErrorCode::ResourceExhausted) => core.config.fetch.refusal_timeout,
             _ => core.config.fetch.unavailable_timeout,
         };
-        if self.last_response.elapsed() >= patience {
+        if self.last_response.elapsed() >= report_after {
             self.last_response = Instant::now();
             core.report_error(core.group_error(error));
         }
