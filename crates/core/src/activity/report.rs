@@ -27,11 +27,11 @@ pub(crate) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse
     }
     let (measured, now, latencies) =
         (core.lags.latest(), core.now(), core.counters.produce_times.now());
-    let groups = measured.with_uncommitted.iter().map(|((group, topic), lag)| ActivityOfGroup {
+    let groups = measured.topics().map(|(group, lag)| ActivityOfGroup {
         group_id: group.to_string(),
-        topic: topic.clone(),
-        lag_records: lag.records,
-        lag_ms: lag.age(now).map(|age| age.as_millis() as u64),
+        topic: lag.topic.clone(),
+        lag_records: lag.of_all.records,
+        lag_ms: lag.of_all.age(now).map(|age| age.as_millis() as u64),
     });
     let queues = core.queues.progress.all().into_iter().map(|status| ActivityOfQueue {
         queue_id: status.queue.id.0,

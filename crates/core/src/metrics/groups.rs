@@ -20,10 +20,14 @@ pub(super) fn show(page: &mut Page, core: &Core, cluster: &std::sync::Arc<Cluste
 
     let measured = core.lags.latest();
     let now = cluster.node.now();
-    let lags = || measured.lags.iter().map(|((group, topic), lag)| ([group.as_str(), topic], lag));
+    let lags = || {
+        measured
+            .topics()
+            .filter_map(|(group, lag)| Some(([group.as_str(), &lag.topic], lag.of_committed?)))
+    };
     page.many(&m::GROUP_LAG_RECORDS, lags().map(|(labels, lag)| (labels, lag.records)));
     let seconds = lags().filter_map(|(labels, lag)| Some((labels, lag.age(now)?.as_secs_f64())));
     page.many(&m::GROUP_LAG_SECONDS, seconds);
     page.many(&m::GROUP_OVERRUN, lags().map(|(labels, lag)| (labels, lag.overrun)));
-    page.one(&m::GROUP_PARTITIONS_UNKNOWN, measured.unknown);
+    page.one(&m::GROUP_PARTITIONS_UNKNOWN, measured.unknown());
 }

@@ -13,6 +13,7 @@ use tidelog_proto::v1::{
 use tidelog_types::{Gaps, NodeId, Offset, RaftGroupId, Timestamp};
 use tokio::time::timeout;
 
+use super::schedule::CYCLE_ROUNDS;
 use super::series::Position;
 use crate::Core;
 use crate::cluster::Cluster;
@@ -31,7 +32,13 @@ pub(super) type Logs = BTreeMap<RaftGroupId, Log>;
 
 /// When the records were appended that groups will consume next. A time stays known after retention
 /// has deleted its record.
-pub(super) type AppendTimes = BTreeMap<(RaftGroupId, Offset), Timestamp>;
+pub(super) type AppendTimes = BTreeMap<(RaftGroupId, Offset), AppendTime>;
+
+pub(super) struct AppendTime {
+    pub(super) time: Timestamp,
+    /// The last round that needed it.
+    round: u64,
+}
 
 pub(super) struct Log {
     pub(super) retained: Range<Offset>,
@@ -78,15 +85,16 @@ pub(super) async fn update_times(
     positions: &[Position],
     logs: &Logs,
     times: &mut AppendTimes,
+    round: u64,
 ) {
-    let known = std::mem::take(times);
+    times.retain(|_, known| round - known.round <= CYCLE_ROUNDS);
     let mut missing = BTreeSet::new();
     for position in positions {
         let Some(log) = logs.get(&position.partition) else { continue };
         let next = log.next_offset(position);
         let record = (position.partition, next);
-        if let Some(time) = known.get(&record) {
-            times.insert(record, *time);
+        if let Some(known) = times.get_mut(&record) {
+            known.round = round;
         } else if next >= log.retained.start
             && log.records_from(next) > 0
             && missing.len() < TIME_LOOKUPS_MAX
@@ -101,7 +109,7 @@ pub(super) async fn update_times(
         times.extend(
             found
                 .filter(|found| found.time_ms >= 0)
-                .map(|found| (record, Timestamp(found.time_ms))),
+                .map(|found| (record, AppendTime { time: Timestamp(found.time_ms), round })),
         );
     }
 }

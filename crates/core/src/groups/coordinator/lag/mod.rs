@@ -2,9 +2,9 @@
 //! leaders for their offsets, but only while the metrics are being scraped.
 
 mod lookups;
+mod schedule;
 mod series;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,7 +16,9 @@ use tokio::time::{Instant, sleep};
 
 pub(super) use self::lookups::list;
 use self::lookups::{AppendTimes, Logs};
-use self::series::Series;
+use self::schedule::Schedule;
+use self::series::{Series, series_of};
+use crate::Limit;
 use crate::cluster::Cluster;
 use crate::core::Core;
 
@@ -78,13 +80,39 @@ impl Lag {
 /// The result of one lag measurement.
 #[derive(Debug, Default)]
 pub(crate) struct Measured {
+    groups: Vec<Arc<GroupLags>>,
+    /// The number of committed offsets in the groups beyond the limit.
+    left_out: usize,
+}
+
+impl Measured {
     /// The lag by consumer group and topic.
-    pub(crate) lags: BTreeMap<(GroupName, String), Lag>,
+    pub(crate) fn topics(&self) -> impl Iterator<Item = (&GroupName, &TopicLag)> {
+        self.groups.iter().flat_map(|lags| lags.topics.iter().map(|topic| (&lags.group, topic)))
+    }
+
+    /// The number of partitions whose lag could not be measured.
+    pub(crate) fn unknown(&self) -> usize {
+        self.left_out + self.groups.iter().map(|lags| lags.unknown).sum::<usize>()
+    }
+}
+
+#[derive(Debug)]
+struct GroupLags {
+    group: GroupName,
+    topics: Vec<TopicLag>,
+    unknown: usize,
+}
+
+/// What was measured for one group in one topic.
+#[derive(Debug)]
+pub(crate) struct TopicLag {
+    pub(crate) topic: String,
+    /// The lag in the partitions that have a commit, if there are any.
+    pub(crate) of_committed: Option<Lag>,
     /// The same, with all records of the assigned partitions that have no commit. The metrics omit
     /// those: a consumer that starts at the end of an idle partition never commits, and would alert.
-    pub(crate) with_uncommitted: BTreeMap<(GroupName, String), Lag>,
-    /// The number of partitions whose lag could not be measured.
-    pub(crate) unknown: usize,
+    pub(crate) of_all: Lag,
 }
 
 /// The latest lag measurement, and the time of the last scrape.
@@ -113,17 +141,19 @@ impl Lags {
 /// Measures lag periodically while the metrics are being scraped, until the broker stops.
 pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut scraped = core.lags.scraped.subscribe();
+    let mut schedule = Schedule::default();
     let mut times = AppendTimes::default();
     loop {
         if !Lags::wanted(*scraped.borrow()) {
             // Clear the measurement: stale lag is more misleading than none.
             core.lags.set(Measured::default());
+            schedule = Schedule::default();
             times = AppendTimes::default();
             // Sleep until the next scrape. The wait cannot fail, because `core` owns the channel's
             // sender.
             let _ = scraped.wait_for(|scraped| Lags::wanted(*scraped)).await;
         }
-        core.lags.set(measure_once(&core, &cluster, &mut times).await);
+        core.lags.set(measure_once(&core, &cluster, &mut schedule, &mut times).await);
         sleep(MEASURE_INTERVAL).await;
     }
 }
@@ -131,22 +161,45 @@ pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
 async fn measure_once(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,
+    schedule: &mut Schedule,
     times: &mut AppendTimes,
 ) -> Measured {
-    let (series, unknown) = series::select(cluster).await;
-    let positions = Vec::from_iter(series.iter().flat_map(|series| &series.positions).copied());
+    let machine = cluster.machine();
+    let groups =
+        Vec::from_iter(cluster.led_coordinators().iter().flat_map(|led| led.coordinator.groups()));
+    let (due, mut measured) = schedule.plan(&groups);
+    if measured.left_out > 0 {
+        cluster.limits.report(Limit::LagSeries, None);
+    }
+    let mut series = Vec::new();
+    for (_, group) in &due {
+        series.push(series_of(&machine, group));
+        // Heartbeats run on the same thread.
+        consume_budget().await;
+    }
+    let positions =
+        Vec::from_iter(series.iter().flatten().flat_map(|series| &series.positions).copied());
     let logs = lookups::logs(core, cluster, &positions).await;
-    lookups::update_times(core, cluster, &positions, &logs, times).await;
-    let mut measured = Measured { unknown, ..Measured::default() };
-    for series in &series {
-        measured.add(series, &logs, times);
+    lookups::update_times(core, cluster, &positions, &logs, times, schedule.round).await;
+    for ((name, group), series) in due.into_iter().zip(series) {
+        let mut lags = GroupLags::new(name.clone());
+        for series in series {
+            lags.add(series, &logs, times);
+        }
+        let lags = Arc::new(lags);
+        schedule.record(group, Arc::clone(&lags));
+        measured.groups.push(lags);
         consume_budget().await;
     }
     measured
 }
 
-impl Measured {
-    fn add(&mut self, series: &Series, logs: &Logs, times: &AppendTimes) {
+impl GroupLags {
+    const fn new(group: GroupName) -> Self {
+        Self { group, topics: Vec::new(), unknown: 0 }
+    }
+
+    fn add(&mut self, series: Series, logs: &Logs, times: &AppendTimes) {
         let mut of_all: Option<Lag> = None;
         let mut of_committed: Option<Lag> = None;
         for position in &series.positions {
@@ -156,7 +209,7 @@ impl Measured {
             };
             let next = log.next_offset(position);
             let records = log.records_from(next);
-            let appended = times.get(&(position.partition, next)).copied();
+            let appended = times.get(&(position.partition, next)).map(|known| known.time);
             of_all.get_or_insert_default().add(records, appended);
             if position.committed.is_some() {
                 let lag = of_committed.get_or_insert_default();
@@ -164,9 +217,11 @@ impl Measured {
                 lag.overrun += u64::from(next < log.retained.start);
             }
         }
-        let entry = |lag| ((series.group.clone(), series.topic.clone()), lag);
-        self.with_uncommitted.extend(of_all.map(entry));
-        self.lags.extend(of_committed.map(entry));
+        self.topics.extend(of_all.map(|of_all| TopicLag {
+            topic: series.topic,
+            of_committed,
+            of_all,
+        }));
     }
 }
 
