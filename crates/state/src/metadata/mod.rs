@@ -71,6 +71,7 @@ mod plan;
 mod queues;
 mod racks;
 mod registry;
+mod reports;
 mod schemas;
 mod security;
 mod snapshot;
