@@ -128,6 +128,8 @@ impl Core {
         let client_bytes = limits::client_bytes(&config) as usize;
         let fetched = Budget::new(fetched.bytes());
         let limits = Arc::<LimitLog>::default();
+        let client_memory =
+            ClientMemory::new(client_bytes, Arc::clone(&fetched), Arc::clone(&limits));
         Arc::new(Self {
             mirrors: Opaque::new(MirrorRuntime::new(&config.mirror)),
             tiering: Opaque::new(TieringRuntime::new(&config.remote)),
@@ -156,12 +158,8 @@ impl Core {
             activity: Opaque::default(),
             clients: Opaque::default(),
             in_flight: Budget::new(in_flight.bytes()),
-            fetch_sessions: FetchSessions::new(fetched.limit(), Arc::clone(&limits)),
-            client_memory: ClientMemory::new(
-                client_bytes,
-                Arc::clone(&fetched),
-                Arc::clone(&limits),
-            ),
+            fetch_sessions: FetchSessions::new(Arc::clone(&client_memory)),
+            client_memory,
             limits,
             fetched,
             subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),

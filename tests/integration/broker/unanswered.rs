@@ -146,8 +146,12 @@ async fn calls_with_structured_records_beyond_the_limit_are_told_to_come_back() 
     const BEYOND: usize = 8;
     let (mut cluster, valve) = start().await;
     let log = cluster.log(1).await;
-    let produce = || {
-        let mut log = log.clone();
+    let mut connections = Vec::new();
+    for _ in 0..8 {
+        connections.push(cluster.log(1).await);
+    }
+    let produce = |number: usize| {
+        let mut log = connections[number % connections.len()].clone();
         async move { log.produce_records(one_record(0)).await }
     };
     let fetch = || {
@@ -155,6 +159,7 @@ async fn calls_with_structured_records_beyond_the_limit_are_told_to_come_back() 
         let request = FetchRecordsRequest {
             topic: "orders".to_owned(),
             start: Some(OffsetBound::Earliest.into()),
+            max_records: limits::FETCH_RECORDS_MAX as u32,
             ..FetchRecordsRequest::default()
         };
         async move { log.fetch_records(request).await }
@@ -166,7 +171,7 @@ async fn calls_with_structured_records_beyond_the_limit_are_told_to_come_back() 
     };
 
     valve.hold();
-    let calls = (0..limits::RECORDS_CALLS_MAX + BEYOND).map(|_| produce());
+    let calls = (0..limits::RECORDS_CALLS_MAX + BEYOND).map(produce);
     let mut calls: FuturesUnordered<_> = calls.collect();
     for _ in 0..BEYOND {
         let answer = timeout(WAIT_MAX, calls.next()).await.expect("a refusal comes at once");

@@ -20,16 +20,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the broker reads the rest of a request that it has refused.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The size of a connection's read buffer, which also limits the headers of a request.
-const BUFFER_BYTES_MAX: usize = 64 << 10;
-
 /// The settings of a connection from a client library.
 pub(crate) fn builder() -> Builder {
     let mut builder = Builder::new();
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT)
-        .max_buf_size(BUFFER_BYTES_MAX);
+        .max_buf_size(limits::HTTP_BUFFER_BYTES_MAX);
     builder
 }
 

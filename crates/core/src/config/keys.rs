@@ -328,7 +328,7 @@ keys! {
     "limits.connections": u32 = limits.connections in "16" to "100000";
     "The maximum number of client connections, in all protocols together. The broker takes at most half as many as it may open files. Further connections are refused, apart from a few for administration."
     "limits.client_bytes": Option<ByteSize> = capacity.client_bytes in "16MiB" to "64GiB";
-    "The [memory](limits.md#memory) that all connections, calls and their buffers share. The default is 256MiB, plus 2MiB for each of the first 1024 of `limits.connections`, plus up to 972MiB with TLS."
+    "The [memory](limits.md#memory) that all connections, calls and their buffers share. The default is 384MiB (less with fewer than 4096 `limits.calls` or 1024 `limits.fetch_streams`), plus 2MiB for each of the first 1024 of `limits.connections`, plus up to 972MiB with TLS."
     "limits.calls": u32 = limits.calls in "16" to "1000000";
     "The maximum number of concurrent client calls, including streams. Further calls fail with `RESOURCE_EXHAUSTED`. Each takes memory from `limits.client_bytes`."
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "1000000";

@@ -115,6 +115,8 @@ async fn fetch_remote(
     // Ask the leader for no more bytes than this broker could reserve.
     let reserved = session.core.fetched.reserve_up_to(bounds.bytes, READ_BYTES_MIN).bytes();
     request.max_bytes = u32::try_from(reserved).unwrap_or(u32::MAX);
+    let mut held =
+        session.core.client_memory().hold(if permit.is_some() { reserved } else { 0 })?;
     let response = leader.send(&request).await?;
     if permit.is_none() && !response.records.is_empty() {
         // The long poll returned records, so it now counts against the limit of concurrent calls.
@@ -123,6 +125,8 @@ async fn fetch_remote(
         permit = Some(session.admit(Class::Records)?);
     }
     let bytes = response.encoded_len();
+    // The fetch budget never refuses, so check that the clients' memory has room for an excess.
+    session.core.client_memory().resize(&mut held, bytes)?;
     let memory = session.core.fetched.reserve_up_to(bytes, bytes);
     Ok((response, (memory, permit)))
 }

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::{Budget, Limit, LimitLog, Reservation, limits};
+use crate::{Budget, ClientMemory, Limit, Reservation, limits};
 
 /// The id counter and the memory budget of a broker's fetch sessions.
 #[derive(Debug)]
 pub struct FetchSessions {
     opened: AtomicU32,
     pub(crate) memory: Arc<Budget>,
-    limits: Arc<LimitLog>,
+    clients: Arc<ClientMemory>,
 }
 
 impl FetchSessions {
-    pub(crate) fn new(bytes_max: usize, limits: Arc<LimitLog>) -> Self {
-        Self { opened: AtomicU32::new(0), memory: Budget::new(bytes_max), limits }
+    pub(crate) fn new(clients: Arc<ClientMemory>) -> Self {
+        Self { opened: AtomicU32::new(0), memory: Arc::clone(&clients.sessions), clients }
     }
 
     /// Returns a positive session id. Ids differ between connections, so that a request which a
@@ -37,9 +37,13 @@ impl FetchSessions {
         }
         let bytes = partitions * limits::FETCH_SESSION_PARTITION_BYTES;
         memory.shrink_to(bytes);
-        let fits = memory.grow(bytes - memory.bytes());
-        if !fits {
-            self.limits.report(Limit::FetchSessions, None);
+        let fits = bytes == memory.bytes()
+            || memory.grow(bytes - memory.bytes())
+            || !self.clients.is_low();
+        if fits {
+            memory.resize(bytes);
+        } else {
+            self.clients.limits().report(Limit::FetchSessions, None);
         }
         fits
     }
@@ -50,13 +54,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_that_does_not_fit_leaves_the_memory_to_the_others() {
-        let sessions =
-            FetchSessions::new(10 * limits::FETCH_SESSION_PARTITION_BYTES, Arc::default());
+    fn sessions_use_the_clients_memory_until_it_is_low() {
+        let each = limits::FETCH_SESSION_PARTITION_BYTES;
+        let clients = ClientMemory::new(16 * each, Budget::new(10 * each), Arc::default());
+        let sessions = FetchSessions::new(Arc::clone(&clients));
         let (mut first, mut second) = (sessions.empty_reservation(), sessions.empty_reservation());
-        assert!(sessions.resize(&mut first, 6));
+        assert!(sessions.resize(&mut first, 24));
+        assert_eq!(clients.used(), 14 * each);
         assert!(!sessions.resize(&mut second, 5));
-        assert!(sessions.resize(&mut first, 10) && sessions.resize(&mut first, 5));
+        assert!(sessions.resize(&mut first, 24) && sessions.resize(&mut first, 5));
         assert!(sessions.resize(&mut second, 5));
     }
 }

@@ -102,7 +102,7 @@ async fn watch(
 ) -> Result<BoxStream<'static, Result<KeyWatchResponse, Error>>, Error> {
     let call = Call::read(session, &request.topic, 0).await?;
     let (permit, groups) =
-        (session.admit(Class::Subscription)?, scan::partitions(&call, &request.prefix, None)?);
+        (session.admit_subscription()?, scan::partitions(&call, &request.prefix, None)?);
     at_most(groups.len(), limits::WATCH_PARTITIONS_MAX, "partitions")?;
     let resume = freshness::parse(&request.resume)?;
     let is_resumed = resume.ends().len() > 0;

@@ -36,6 +36,11 @@ impl Budget {
         self.max.saturating_sub(self.used()) / 4
     }
 
+    /// The bytes that are reserved beyond the limit.
+    pub(crate) fn excess(&self) -> usize {
+        self.used().saturating_sub(self.max)
+    }
+
     /// Whether nothing is left.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.used() >= self.max

@@ -49,7 +49,7 @@ limits! {
     Calls "calls": "concurrent calls (limits.calls)", "raise limits.calls";
     FetchStreams "fetch_streams": "concurrent fetch streams (limits.fetch_streams)", "raise limits.fetch_streams";
     FetchBytes "fetch_bytes": "bytes in unsent fetch responses (limits.fetch_bytes)", "look for slow consumers, or raise limits.fetch_bytes";
-    FetchSessions "fetch_sessions": "partitions in Kafka fetch sessions (limits.fetch_bytes)", "raise limits.fetch_bytes";
+    FetchSessions "fetch_sessions": "partitions in Kafka fetch sessions (limits.client_bytes)", "raise limits.client_bytes";
     ReceiveBytes "receive_bytes": "bytes in requests and unread responses (limits.receive_bytes)", "raise limits.receive_bytes";
     InFlightBytes "in_flight_bytes": "bytes in flight (limits.in_flight_bytes)", "check the disks and the network, or raise limits.in_flight_bytes";
     PartitionBytes "in_flight_bytes_per_partition": "bytes in flight for one partition (limits.in_flight_bytes_per_partition)", "add partitions, or raise limits.in_flight_bytes_per_partition";

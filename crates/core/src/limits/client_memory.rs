@@ -36,6 +36,8 @@ pub struct ClientMemory {
     frames: Arc<Semaphore>,
     /// Every consumer may read one batch beyond this budget. The excess counts as held.
     fetched: Arc<Budget>,
+    /// Kafka's fetch sessions, whose excess counts as held too.
+    pub(crate) sessions: Arc<Budget>,
     limits: Arc<LimitLog>,
 }
 
@@ -46,6 +48,14 @@ pub struct FrameMemory {
     _turn: Option<OwnedSemaphorePermit>,
 }
 
+impl FrameMemory {
+    /// Releases the memory of a frame that now has its own reservation, but keeps its turn.
+    #[must_use]
+    pub fn into_turn(self) -> Self {
+        Self { _held: None, ..self }
+    }
+}
+
 impl ClientMemory {
     /// Divides `bytes` between the pools.
     #[must_use]
@@ -54,6 +64,7 @@ impl ClientMemory {
         Arc::new(Self {
             held: Budget::new(bytes - frames),
             frames: Arc::new(Semaphore::new(frames)),
+            sessions: Budget::new(fetched.limit()),
             fetched,
             limits,
         })
@@ -144,8 +155,7 @@ impl ClientMemory {
     /// The bytes that are held.
     #[must_use]
     pub fn used(&self) -> usize {
-        self.held.used()
-            + FETCH_COPIES as usize * self.fetched.used().saturating_sub(self.fetched.limit())
+        self.held.used() + FETCH_COPIES as usize * self.fetched.excess() + self.sessions.excess()
     }
 
     /// Where the broker reports its limits.

@@ -3,7 +3,7 @@
 use super::{
     DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX,
     SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX,
-    SUBSCRIPTIONS_MAX, VALIDATIONS_MIN,
+    VALIDATIONS_MIN,
 };
 use crate::config::{Config, Settings, TlsMode};
 use crate::endpoint::Endpoint;
@@ -46,7 +46,11 @@ const SIZED_CONNECTIONS_MAX: u32 = 1_024;
 
 /// The default of `limits.client_bytes` without TLS.
 pub(super) fn default_client_bytes(config: &Config) -> u64 {
-    (256 << 20) + (2 << 20) * u64::from(config.limits.connections.min(SIZED_CONNECTIONS_MAX))
+    let share = |count: u32, count_max: u32, bytes: u64| u64::from(count.min(count_max)) * bytes;
+    (128 << 20)
+        + share(config.limits.connections, SIZED_CONNECTIONS_MAX, 2 << 20)
+        + share(config.limits.calls, 4_096, 32 << 10)
+        + share(config.limits.fetch_streams, 1_024, 128 << 10)
 }
 
 /// The effective value of `limits.client_bytes`.
@@ -61,11 +65,10 @@ pub(crate) fn client_bytes(settings: &Settings) -> u64 {
 /// decompressed batch, its retained records and a log entry.
 pub(super) const COMPACT_BYTES: u64 = 3 * COMPACT_DECOMPRESS_BYTES_MAX as u64;
 
-/// The most bytes that all subscriptions together hold in memory: their shared budget, plus the
-/// small reads that each subscription may still make when that budget is exhausted.
-pub(super) const SUBSCRIPTIONS_BYTES: u64 = (SUBSCRIBE_BYTES_MAX
-    + SUBSCRIPTIONS_MAX * SUBSCRIPTION_CHUNKS_MAX * SUBSCRIBE_CHUNK_BYTES_MIN)
-    as u64;
+/// What a subscription takes from `limits.client_bytes`: the small reads that it may still make when
+/// the subscriptions' own budget is exhausted.
+pub(crate) const SUBSCRIPTION_BYTES: usize =
+    FETCH_COPIES as usize * SUBSCRIPTION_CHUNKS_MAX * SUBSCRIBE_CHUNK_BYTES_MIN;
 
 /// The maximum memory use of a broker with these settings, in bytes, if topics keep the default
 /// `max.message.bytes`. Each hosted replica adds [`MEMORY_PER_REPLICA`].
@@ -106,7 +109,7 @@ pub fn memory_bytes_max(config: &Config) -> u64 {
         + limits.receive_bytes.0
         + default_client_bytes(config)
         + decompressed_bytes(config)
-        + FETCH_COPIES * SUBSCRIPTIONS_BYTES
+        + FETCH_COPIES * SUBSCRIBE_BYTES_MAX as u64
         + config.storage.compact_keys.0
         + COMPACT_BYTES
 }
@@ -126,10 +129,10 @@ pub(super) const OPEN_FILES_BASE: u64 = 256;
 /// host `replicas` replicas.
 #[must_use]
 pub fn open_files_max(config: &Config, replicas: u64) -> u64 {
-    OPEN_FILES_BASE
-        + u64::from(config.limits.connections)
-        + HTTP_CONNECTIONS_MAX as u64
-        + replicas * OPEN_FILES_PER_REPLICA
+    let connections = u64::from(config.limits.connections);
+    let others = OPEN_FILES_BASE + HTTP_CONNECTIONS_MAX as u64 + replicas * OPEN_FILES_PER_REPLICA;
+    // Connections get at most half of the files.
+    connections + others.max(connections)
 }
 
 /// The maximum number of client connections: `limits.connections`, capped at half of the process's
@@ -156,13 +159,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_files_grow_with_connections_and_replicas() {
+    fn the_stated_open_files_suffice_for_all_connections_and_replicas() {
+        let config = Config::default();
+        for replicas in [0, 1_000, 10_000] {
+            let files = Some(open_files_max(&config, replicas));
+            assert_eq!(connections_max(&config, files), config.limits.connections as usize);
+            assert!(log_files_max(&config, files) >= Some(2 * replicas as usize));
+        }
+    }
+
+    #[test]
+    fn lower_limits_of_calls_lower_the_memory_bound() {
         let mut config = Config::default();
-        let few = open_files_max(&config, 0);
-        assert!(few > u64::from(config.limits.connections), "{few}");
-        assert_eq!(open_files_max(&config, 1_000) - few, 2_000);
-        config.limits.connections += 5;
-        assert_eq!(open_files_max(&config, 0) - few, 5);
+        assert_eq!(memory_bytes_max(&config), 3584 << 20);
+        config.limits.calls = 1024;
+        config.limits.fetch_streams = 256;
+        assert_eq!(memory_bytes_max(&config), 3392 << 20);
     }
 
     #[test]

@@ -19,11 +19,11 @@ pub use backoff::Backoff;
 pub use capacity::Limit;
 pub use deprecated::*;
 pub use log::LimitLog;
-pub(crate) use memory::client_bytes;
 pub use memory::{
     MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
     open_files_max, total_memory_bytes_max, validations_max,
 };
+pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes};
 pub use reference::reference;
 
 pub use tidelog_types::batch::BATCH_BYTES_MAX;
@@ -165,7 +165,7 @@ pub const DECOMPRESSIONS_MAX: usize = 1;
 pub const STREAM_VALIDATIONS_MAX: usize = 4;
 
 /// The most concurrent `ProduceRecords` and `FetchRecords` calls.
-pub const RECORDS_CALLS_MAX: usize = 128;
+pub const RECORDS_CALLS_MAX: usize = 1_024;
 
 /// The most topics in one `DescribeTopics` request.
 pub const DESCRIBE_TOPICS_MAX: usize = 1_000;
@@ -240,7 +240,7 @@ pub const GROUP_CALLS_MAX: usize = 8_192;
 pub const SUBSCRIBE_CREDIT_MAX: u32 = 100_000;
 
 /// The most concurrent subscriptions.
-pub const SUBSCRIPTIONS_MAX: usize = 512;
+pub const SUBSCRIPTIONS_MAX: usize = 4_096;
 
 /// The timeout for the first message of a subscription.
 pub const SUBSCRIBE_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -283,6 +283,9 @@ pub const HTTP_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of (consumer group, topic) pairs at which one broker measures no further group's lag.
 pub const LAG_SERIES_MAX: usize = 10_000;
+
+/// The read buffer of an SQS or schema registry connection, which also limits a request's headers.
+pub const HTTP_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The timeout for receiving the headers of an HTTP request.
 pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(5);

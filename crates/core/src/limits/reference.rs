@@ -9,8 +9,7 @@ use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 use self::table::{Row, rows};
 use super::client_memory::{BUFFERED_CONNECTION_BYTES, CALL_BYTES, CONNECTION_BYTES};
 use super::memory::{
-    COMPACT_BYTES, FETCH_COPIES, IN_FLIGHT_COPIES, MEMORY_BASE, OPEN_FILES_BASE,
-    SUBSCRIPTIONS_BYTES, decompressed_bytes,
+    COMPACT_BYTES, FETCH_COPIES, IN_FLIGHT_COPIES, MEMORY_BASE, OPEN_FILES_BASE, decompressed_bytes,
 };
 use super::*;
 use crate::config::{ByteSize, Config, RemoteConfig};
@@ -64,7 +63,7 @@ and the parsed form of at most 8MiB of them. Mirrors add the memory for their so
 Traffic between brokers is not included, because clients have no access to the internal listener.
 
 All clients share `limits.client_bytes`. A gRPC or Kafka connection takes {}, any other {}, and TLS adds {}.
-A gRPC call or stream takes {}. Data takes its size while it waits for the broker or for the client. A sixteenth is
+A gRPC call or stream takes {}, and a subscription {} more. Data takes its size while it waits for the broker or for the client. A sixteenth is
 set aside for frames that are arriving. When the rest runs low, the broker stops reading ahead. When it is used up, the broker
 refuses everything but administration.
 
@@ -80,7 +79,7 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
         size(UNFLUSHED_BYTES_MAX),
         size(RemoteConfig::OBJECT_BYTES_MAX),
         size(decompressed_bytes(&Config::default())),
-        size(FETCH_COPIES * SUBSCRIPTIONS_BYTES),
+        size(FETCH_COPIES * SUBSCRIBE_BYTES_MAX as u64),
         size(COMPACT_BYTES),
         size(MEMORY_PER_REPLICA),
         size(memory_bytes_max(&Config::default())),
@@ -88,6 +87,7 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
         size(BUFFERED_CONNECTION_BYTES as u64),
         size(tidelog_tls::CONNECTION_BYTES as u64),
         size(CALL_BYTES as u64),
+        size(SUBSCRIPTION_BYTES as u64),
         OPEN_FILES_BASE + HTTP_CONNECTIONS_MAX as u64,
     )
     .expect("writing to a string cannot fail");

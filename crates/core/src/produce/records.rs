@@ -49,7 +49,7 @@ pub(crate) async fn produce(
         authorized_id(session, Operation::Write, &request.transactional_id)?;
     }
     // A call that waits for its quota holds a permit, because its records take memory.
-    let _permit = session.admit(Class::Records)?;
+    let _permit = session.admit_records(&request.records)?;
     session
         .wait_for_quota(QuotaKey::ProduceRate, until.min(Instant::now() + limits::QUOTA_WAIT_MAX))
         .await?;

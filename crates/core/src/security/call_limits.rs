@@ -1,6 +1,8 @@
 //! Limits how many calls of each class run at once.
 
-use crate::{Error, GaugeGuard, Limit, Session, limits};
+use prost::Message;
+
+use crate::{Error, GaugeGuard, Limit, Reservation, Session, limits};
 
 /// A class of calls that share a concurrency limit.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +25,27 @@ pub(crate) enum Class {
     Schema,
 }
 
+/// A running call and its memory.
+pub(crate) type CallPermit = (GaugeGuard, Reservation);
+
 impl Session {
+    /// Admits a subscription or a watch.
+    pub(crate) fn admit_subscription(&self) -> Result<CallPermit, Error> {
+        Ok((
+            self.admit(Class::Subscription)?,
+            self.core.client_memory().hold(limits::SUBSCRIPTION_BYTES)?,
+        ))
+    }
+
+    /// Admits a call that holds `records`, and their encoded copy, until they are written.
+    pub(crate) fn admit_records(&self, records: &[impl Message]) -> Result<CallPermit, Error> {
+        let encoded: usize = records.iter().map(Message::encoded_len).sum();
+        Ok((
+            self.admit(Class::Records)?,
+            self.core.client_memory().hold(size_of_val(records) + 2 * encoded)?,
+        ))
+    }
+
     /// Counts a call as running, or rejects it if its class is at its limit.
     pub(crate) fn admit(&self, class: Class) -> Result<GaugeGuard, Error> {
         let (counters, streams_max) =

@@ -25,9 +25,7 @@ pub(super) fn inspect(config: &Settings) -> [Finding; 2] {
         &cgroup_limits(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default()),
     );
     let memory_max = total_memory_bytes_max(config) + REPLICAS * MEMORY_PER_REPLICA;
-    // Connections get at most half of the limit.
-    let files_needed =
-        open_files_max(config, REPLICAS).max(2 * u64::from(config.limits.connections));
+    let files_needed = open_files_max(config, REPLICAS);
     [judge_files(files, files_needed, config.limits.connections), judge_memory(memory, memory_max)]
 }
 

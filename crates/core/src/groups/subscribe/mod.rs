@@ -50,7 +50,7 @@ impl Session {
         requests: Requests,
     ) -> Result<BoxStream<'static, Result<SubscribeResponse, Error>>, Error> {
         let start = check(self, &open)?;
-        let permits = (self.admit(Class::Group)?, self.admit(Class::Subscription)?);
+        let permits = (self.admit(Class::Group)?, self.admit_subscription()?);
         let (responses, stream) = mpsc::channel(RESPONSES_MAX);
         let (joined, join) = oneshot::channel();
         // Join the group inside the spawned task. If this call is cancelled, the task keeps running

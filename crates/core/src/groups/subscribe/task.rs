@@ -27,6 +27,7 @@ use super::puller::{Chunk, Puller, Read, Source};
 use super::{Requests, Sent};
 use crate::auth::{Operation, Resource};
 use crate::request::{at_most, invalid};
+use crate::security::call_limits::CallPermit;
 use crate::security::revocation::AccessWatch;
 use crate::{GaugeGuard, Session, limits};
 
@@ -150,7 +151,7 @@ impl Subscriber {
         self,
         requests: Requests,
         joined: oneshot::Sender<Result<(), Error>>,
-        permits: (GaugeGuard, GaugeGuard),
+        permits: (GaugeGuard, CallPermit),
     ) {
         let responses = self.responses.clone();
         tokio::spawn(async move {

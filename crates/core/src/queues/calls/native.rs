@@ -145,7 +145,7 @@ pub(crate) async fn send(
     at_most(request.records.len(), RECORDS_PER_CALL_MAX, "records")?;
     at_most(request.request_id.len(), REQUEST_ID_BYTES_MAX, "bytes of request_id")?;
     let queue = open(session, request.queue, Access::Send).await?;
-    let _permit = session.admit(Class::Records)?;
+    let _permit = session.admit_records(&request.records)?;
     let has_window = queue.queue().settings.dedup_window_ms.is_some();
     let mut sends = Vec::new();
     for (index, record) in request.records.into_iter().enumerate() {

@@ -29,7 +29,10 @@ pub(super) fn rows() -> Vec<Row> {
         ),
         row(
             "partitions in all Kafka fetch sessions",
-            format!("one per {} of `limits.fetch_bytes`", size(FETCH_SESSION_PARTITION_BYTES)),
+            format!(
+                "one per {} of `limits.fetch_bytes`, and then of `limits.client_bytes`",
+                size(FETCH_SESSION_PARTITION_BYTES)
+            ),
             "the client fetches without a session",
         )
         .reported(Limit::FetchSessions),

@@ -44,6 +44,11 @@ pub(super) fn rows() -> Vec<Row> {
             size(SQS_CONTROL_BYTES_MAX),
             "status 413",
         ),
+        row(
+            "headers of an SQS or schema registry request",
+            size(HTTP_BUFFER_BYTES_MAX),
+            "status 431",
+        ),
         row("JSON values in an SQS request", SQS_VALUES_MAX.to_string(), "`InvalidParameterValue`"),
         row(
             "size of a record that a queue delivers, uncompressed",
