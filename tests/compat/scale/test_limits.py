@@ -10,7 +10,7 @@ from harness.amqp import Pika, declare
 from harness.console import Http
 from harness.processes import Process, wait_until
 
-from .crowds import Connection, abandon, batch, connect_all, fetch, produce, produced
+from .crowds import API_VERSIONS, Connection, abandon, batch, connect_all, fetch, produce, produced
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -30,6 +30,7 @@ def test_a_full_broker_refuses_reports_and_can_be_administered(
     start, stack, tmp_path, limit, value
 ):
     cluster = start(f"limits.{limit} = {value}")
+    connected = connect_all(stack, cluster.bootstrap, 1)[0]
     with pytest.raises(ConnectionError):
         connect_all(stack, cluster.bootstrap, 1000)
     assert cluster.reached(limit) > 0
@@ -42,6 +43,11 @@ def test_a_full_broker_refuses_reports_and_can_be_administered(
     command = [*cluster.cli.command, "consume", "orders", "-g", "billing"]
     member = stack.enter_context(Process(command, tmp_path / "member"))
     member.wait_until(lambda: f"limits.{limit}" in member.stderr(), "the error", 45)
+    # Administration takes the memory beyond its limit.
+    for _ in range(4):
+        stack.enter_context(Connection(cluster.listeners["console"][1]))
+    assert Http(cluster).request("/").status == 200
+    assert connected.call(API_VERSIONS)
     assert cluster.brokers[1].stderr().count("has reached a limit") == 1
 
 

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::incoming::Incoming;
-use super::receive::{Closed, Frames, reserve};
+use super::receive::{Closed, Frames, reserve_single};
 use crate::listener::Accepted;
 
 /// A response that is ready to be sent.
@@ -79,7 +79,7 @@ async fn write_responses(
         if memory.is_empty() {
             // Reserve memory for the response, which stays in memory until the client has read it.
             // A response that describes many topics or groups can be large.
-            memory.push(reserve(core, frame.remaining()).await?);
+            memory.push(reserve_single(core, frame.remaining()).await?);
         }
         let write = async {
             io.write_all_buf(&mut frame).await?;

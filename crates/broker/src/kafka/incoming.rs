@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::connection::{Pending, Response};
 use super::fetch::FetchSessionSlot;
 use super::produce::Producer;
-use super::receive::{Closed, Frames, Received, Rejection, reserve};
+use super::receive::{Closed, Frames, Received, Rejection, reserve, reserve_single};
 use super::sasl::Sasl;
 use super::share::SessionSlot;
 use super::{Context, dispatch, versions};
@@ -200,7 +200,7 @@ impl Incoming {
             }
             request => {
                 let cx = self.context(version).await?;
-                let memory = Some(reserve(&cx.core, memory).await?);
+                let memory = Some(reserve_single(&cx.core, memory).await?);
                 Admitted {
                     response: dispatch::handle(cx, id, request),
                     memory,

@@ -118,9 +118,10 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             })?);
             self.fill(&mut frame, bytes, Instant::now() + limits::MESSAGE_TIMEOUT).await?;
         }
-        let memory = reserve(&self.core, size).await?;
+        let memory = reserve_single(&self.core, size).await?;
+        let turn = start.map(FrameMemory::into_turn);
         self.fill(&mut frame, size, Instant::now() + limits::MESSAGE_TIMEOUT).await?;
-        Ok(Received { frame: frame.freeze(), memory, turn: start })
+        Ok(Received { frame: frame.freeze(), memory, turn })
     }
 
     /// Reads until `buffer` has `len` bytes.
@@ -142,6 +143,12 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 }
 
+/// Like [`reserve`], for a buffer that a connection has only one of. A small one is part of the
+/// connection's own cost, so heartbeats continue when the memory is used up.
+pub(super) async fn reserve_single(core: &Core, bytes: usize) -> Result<Reservation, Closed> {
+    if bytes <= FREE_BYTES { Ok(core.receive_budget().empty()) } else { reserve(core, bytes).await }
+}
+
 /// Reserves `bytes`. If `limits.receive_bytes` is exhausted, a large reservation waits, and the broker
 /// stops reading from the connection, which applies backpressure to the client.
 pub(super) async fn reserve(core: &Core, bytes: usize) -> Result<Reservation, Closed> {
@@ -150,8 +157,11 @@ pub(super) async fn reserve(core: &Core, bytes: usize) -> Result<Reservation, Cl
     }
     let mut memory = core.receive_budget().empty();
     let (mut backoff, deadline) = (MEMORY_BACKOFF, Instant::now() + limits::MESSAGE_TIMEOUT);
+    if memory.grow(bytes) {
+        return Ok(memory);
+    }
+    core.limits().report(Limit::ReceiveBytes, None);
     while !memory.grow(bytes) {
-        core.limits().report(Limit::ReceiveBytes, None);
         if !backoff.wait(deadline).await {
             return Err(Rejection::Memory(bytes).into());
         }
