@@ -65,6 +65,8 @@ limits! {
     AdminCalls "admin_calls": "concurrent admin calls", "make tools send fewer at once";
     Scrubs "scrubs": "concurrent scrubs", "wait for the running ones";
     QueueConsumers "queue_consumers": "queue consumers or share group members", "spread the consumers over more brokers";
+    QueueRecords "queue_records": "leased, delayed or held-back records in a partition of a queue", "add partitions or workers to the queue";
+    Transactions "transactions": "open transactions in a coordinator", "see `tidelog transaction list`, and shorten their timeouts";
     KeyCalls "key_calls": "concurrent KeyService calls", "add brokers";
     GroupWaits "group_waits": "concurrent reads that wait for a consumer group", "check that the group is running";
     TraceCalls "trace_calls": "concurrent TraceEvent calls", "wait for the running ones";

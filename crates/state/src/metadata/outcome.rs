@@ -112,7 +112,7 @@ impl Rejection {
     #[must_use]
     pub fn is_at_limit(&self) -> bool {
         matches!(self.code, ErrorCode::GroupMaxSizeReached | ErrorCode::ResourceExhausted)
-            || [" its limit of ", " the limit is "].iter().any(|words| self.message.contains(words))
+            || self.message.contains(" its limit of ")
     }
 
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {

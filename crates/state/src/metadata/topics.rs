@@ -231,7 +231,7 @@ impl Machine {
         let available = PARTITIONS_MAX.saturating_sub(present);
         if partitions as usize > available {
             let message = format!(
-                "cannot add {partitions} partitions: the cluster has {present}, and the limit is \
+                "cannot add {partitions} partitions: the cluster has {present} of its limit of \
                  {PARTITIONS_MAX}"
             );
             return Err(Rejection::new(ErrorCode::InvalidPartitions, message));

@@ -24,6 +24,7 @@ use super::active::{ActiveQueue, Response};
 use super::dead_letters::Written;
 use super::{Context, Job};
 use crate::Error;
+use crate::Limit;
 use crate::queues::{Queue, QueueId, deleted, interrupted};
 
 /// A round takes no more operations once this many entries have changed.
@@ -245,6 +246,12 @@ impl Dispatcher {
         for queue in self.queues.values_mut() {
             queue.entries_max =
                 (used(queue) + share).clamp(ENTRIES_PER_QUEUE_MIN, ENTRIES_PER_QUEUE_MAX);
+            if used(queue) >= queue.entries_max {
+                self.cx
+                    .core
+                    .limits()
+                    .report(Limit::QueueRecords, Some(&format!("queue {}", queue.queue.name)));
+            }
         }
     }
 

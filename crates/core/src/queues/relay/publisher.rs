@@ -21,7 +21,7 @@ use crate::partition::headers::{header, set_header};
 use crate::partition::{self, Sequence};
 use crate::queues::{Overflow, Queue, Start, deleted, made_up_id};
 use crate::security::permit::Permit;
-use crate::{Core, Error, limits};
+use crate::{Core, Error, Limit, limits};
 
 /// The size at which a batch is full, unless the topic allows less.
 const BATCH_BYTES_TARGET: usize = 512 << 10;
@@ -207,6 +207,10 @@ impl Publisher {
             });
             if let Some((max, what)) = exceeded {
                 let message = format!("queue {name} is at its limit of {max} {what}");
+                // The other limits are the queue's own settings.
+                if is_delayed(&outgoing) {
+                    self.target.core.limits().report(Limit::QueueRecords, Some(&message));
+                }
                 fail([outgoing], &Error::new(ErrorCode::QueueFull, message));
                 refused += 1;
             } else {

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{Cluster, rejected};
 use crate::coordinator::LocalCoordinator;
-use crate::{Core, Error, limits};
+use crate::{Core, Error, Limit, limits};
 
 /// How long a request waits for the coordinator's quorum.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -160,7 +160,13 @@ impl LocalTransaction {
     }
 
     pub(super) async fn propose(&self, command: &Command) -> Result<Outcome, Error> {
-        self.with_quorum(self.led.coordinator.propose_transaction(command)).await
+        self.with_quorum(self.led.coordinator.propose_transaction(command)).await.inspect_err(
+            |error| {
+                if error.error_code() == Ok(ErrorCode::ResourceExhausted) {
+                    self.core.limits().report(Limit::Transactions, Some(&error.message));
+                }
+            },
+        )
     }
 
     fn decided(&self) -> Option<TransactionNumber> {

@@ -196,7 +196,7 @@ impl SecurityTables {
         let Some((what, count, max)) = sizes.into_iter().find(|(_, count, max)| count > max) else {
             return Ok(());
         };
-        let message = format!("the cluster would have {count} {what}, but the limit is {max}");
+        let message = format!("the cluster would have {count} {what}, above its limit of {max}");
         Err(Rejection::new(ErrorCode::InvalidRequest, message))
     }
 }

@@ -68,6 +68,8 @@ pub(super) fn rows() -> Vec<Row> {
             IDS_MAX.to_string(),
             "the id that has been idle for longest expires",
         ),
+        row("open transactions per coordinator", IDS_MAX.to_string(), "`RESOURCE_EXHAUSTED`")
+            .reported(Limit::Transactions),
         row(
             "time that a consumer's heartbeat may wait for an assignment change",
             time(HEARTBEAT_WAIT_MAX),

@@ -59,17 +59,20 @@ pub(super) fn rows() -> Vec<Row> {
             "leased, delayed and held-back records of one queue in a partition",
             ENTRIES_PER_QUEUE_MAX.to_string(),
             "later records wait",
-        ),
+        )
+        .reported(Limit::QueueRecords),
         row(
             "the same for all queues of a partition",
             ENTRIES_PER_PARTITION_MAX.to_string(),
             "later records wait",
-        ),
+        )
+        .reported(Limit::QueueRecords),
         row(
             "delayed records of one queue in a partition",
             DELAYED_RECORDS_MAX.to_string(),
             "`QUEUE_FULL`",
-        ),
+        )
+        .reported(Limit::QueueRecords),
         row(
             "size of a record's id for deduplication",
             size(RECORD_ID_BYTES_MAX),
