@@ -7,8 +7,8 @@ from harness.processes import wait_until
 
 
 class Sized(Tidelog):
-    def __init__(self, folder, binary, size, settings):
-        super().__init__(folder, binary, ["amqp", "sqs", "console", "registry"], size)
+    def __init__(self, folder, binary, size, settings, listeners):
+        super().__init__(folder, binary, listeners, size)
         self.settings = settings
 
     def _settings(self, broker):
@@ -47,6 +47,8 @@ def stack():
 @pytest.fixture
 def start(pytestconfig, tmp_path, stack):
     """Starts a cluster whose limits are the defaults, apart from the given lines."""
-    return lambda *settings, size=1: stack.enter_context(
-        Sized(tmp_path, pytestconfig.getoption("binary"), size, settings)
+    return lambda *settings, size=1, listeners=("amqp", "sqs", "console", "registry"): (
+        stack.enter_context(
+            Sized(tmp_path, pytestconfig.getoption("binary"), size, settings, listeners)
+        )
     )

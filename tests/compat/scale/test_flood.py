@@ -9,11 +9,14 @@ import pytest
 from harness.grpcio import EARLIEST, log_pb
 from harness.processes import wait_until
 
+from .cgroups import memory_cap
 from .crowds import API_VERSIONS, Connection, batch, endpoint, produce, produced
 
 pytestmark = [pytest.mark.scale, pytest.mark.tidelog_only]
 
 CONNECTIONS = 10_000
+# From docs/limits.md.
+STATED_BOUND = 3584 << 20
 DATA, HEADERS, RESET, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
 
 
@@ -115,8 +118,10 @@ def check_memory(cluster):
 
 
 @pytest.mark.parametrize("protocol", [Kafka, Grpc])
-def test_all_connections_send_at_once(start, report, protocol):
-    cluster = start()
+def test_all_connections_send_at_once(start, stack, report, protocol):
+    capped = stack.enter_context(memory_cap(STATED_BOUND))
+    with capped():
+        cluster = start()
     cluster.create(["flood"])
     # Together, these exceed the bound.
     data = protocol.request(batch(bytes(500_000)))

@@ -3,6 +3,7 @@
 import json
 import time
 from contextlib import closing
+from itertools import count
 from urllib.request import Request, urlopen
 
 import pytest
@@ -10,7 +11,16 @@ from harness.amqp import Pika
 from harness.console import Http
 from harness.rdkafka import unique
 
-from .crowds import Connection, abandon, batch, produce, request
+from .crowds import (
+    API_VERSIONS,
+    Connection,
+    abandon,
+    batch,
+    connect_all,
+    produce,
+    produced,
+    request,
+)
 
 pytestmark = [pytest.mark.scale, pytest.mark.tidelog_only]
 
@@ -56,6 +66,8 @@ def test_topics(start, stack, report):
         "`topic list`": (lambda: cluster.cli.run("topic", "list"), 5),
         "metrics page": (lambda: cluster.metric("tidelog_ready"), 10),
         "console overview": (lambda: Http(cluster).request("/"), 10),
+        "console topics page": (lambda: Http(cluster).request("/topics"), 10),
+        "one idle second": (lambda: time.sleep(1), 10),
         "create a topic": (lambda: cluster.cli.run("topic", "create", unique("new")), 50),
     }
     costs = []
@@ -67,20 +79,56 @@ def test_topics(start, stack, report):
     report(table("CPU ms with 500 and 5,000 topics", *costs))
 
 
-def test_abandoned_groups(start, report):
-    cluster = start()
+def idle_ms(cluster):
+    return cost_ms(cluster, lambda: time.sleep(1), 20)
+
+
+@pytest.mark.parametrize("listeners", [[], ["console"]], ids=["plain", "console"])
+def test_abandoned_groups(start, report, listeners):
+    cluster = start(listeners=listeners)
     cluster.create(["orders"], 12)
     costs = []
     for numbers in range(2000), range(2000, 20_000):
         abandon(cluster, [f"console-{number}" for number in numbers], "orders", 12)
-        # After a restart, the broker measures no lag until it is scraped.
-        cluster.brokers[1].stop()
-        cluster.start(1)
-        cluster.wait_until_healthy()
-        time.sleep(10)
-        unscraped = cost_ms(cluster, lambda: time.sleep(1), 20)
+        # This scrapes the broker, which then keeps measuring lag.
         cluster.settle()
-        scraped = cost_ms(cluster, lambda: time.sleep(1), 20)
-        costs.append({"one idle second": unscraped, "the same while lag is measured": scraped})
+        time.sleep(15)
+        costs.append(
+            {f"one idle second, {'with' if listeners else 'no'} console": idle_ms(cluster)}
+        )
     assert cluster.metric("tidelog_consumer_groups") == 20_000
     report(table("CPU ms with 2,000 and 20,000 abandoned groups", *costs))
+
+
+def test_other_dimensions(start, stack, report):
+    cluster = start()
+    cluster.create(["orders"])
+    kafka = stack.enter_context(Connection(cluster.bootstrap))
+    producers = count()
+
+    def new_producer():
+        assert produced(kafka.call(produce("orders", batch(b"x", next(producers)))))[0] == 0
+
+    def empty_request():
+        kafka.call(API_VERSIONS)
+
+    def new_schema():
+        register_schema(cluster)
+
+    rows = {
+        "a request among 300 connections": (
+            300,
+            lambda: connect_all(stack, cluster.bootstrap, 1),
+            empty_request,
+            5000,
+        ),
+        "a new producer among 1,000": (1000, new_producer, new_producer, 500),
+        "a new schema among 500": (500, new_schema, new_schema, 200),
+    }
+    small, large = {}, {}
+    for name, (usual, add, operation, repeats) in rows.items():
+        for costs, more in (small, usual), (large, 9 * usual):
+            for _ in range(more):
+                add()
+            costs[name] = cost_ms(cluster, operation, repeats)
+    report(table("CPU ms", small, large))

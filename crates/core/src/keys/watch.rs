@@ -27,7 +27,6 @@ use super::{freshness, scan};
 use crate::fetch::records;
 use crate::partition::headers::header;
 use crate::request::at_most;
-use crate::security::call_limits::Class;
 use crate::{Error, Reservation, Session, limits};
 
 /// How long a fetch waits for a change.

@@ -21,7 +21,6 @@ use crate::cluster::route::{Policy, Repeat, is_temporary};
 use crate::cluster::{Cluster, unknown_topic};
 use crate::partition::{self, Sequence, invalid_batch};
 use crate::request::{at_most, invalid};
-use crate::security::call_limits::Class;
 use crate::security::permit::{Permit, Route};
 use crate::transactions::authorized_id;
 use crate::{Session, limits};

@@ -274,7 +274,7 @@ impl Peers {
     }
 
     /// The round trip within which one of `voters`, this node, hears from a majority. Zero if unknown.
-    pub(crate) fn quorum_round_trip(&self, voters: &[NodeId]) -> Duration {
+    pub(crate) fn quorum_round_trip(&self, voters: &BTreeSet<NodeId>) -> Duration {
         let known = self.known.locked();
         let mut round_trips = vec![Duration::ZERO];
         round_trips.extend(voters.iter().filter_map(|voter| known.peers.get(voter)?.round_trip()));

@@ -1,6 +1,6 @@
 //! The replicated state of the metadata Raft group.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;

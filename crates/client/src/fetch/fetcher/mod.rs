@@ -18,12 +18,11 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 use tracing::debug;
 
-use super::check::Checker;
 use super::route::{Route, Router};
 use super::window::Window;
-use super::{Chunk, ConsumedBytes, Credit, FetchPosition, Reservation, Sink, Source};
+use super::{ConsumedBytes, Credit, Sink, Source};
 use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Backoff, Channel, Leader};
-use crate::{Error, Position, ReadError, ReadRecord, Until};
+use crate::{Error, Position, ReadError, Until};
 
 /// The timeout for opening a fetch stream.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -398,7 +397,6 @@ impl<O: Sink> Fetcher<O> {
             isolation: tidelog_proto::v1::Isolation::from(config.isolation).into(),
         }
     }
-
 }
 
 fn timed_out(address: &str, after: Duration) -> Failure {

@@ -1,12 +1,15 @@
 //! Handles the responses of a fetch stream, and the status that ends it.
 
+use std::sync::Arc;
+
 use tidelog_proto::v1::FetchResponse;
 use tidelog_types::batch::BatchView;
 use tidelog_types::{ErrorCode, Offset};
 
 use super::{Failure, Fetcher};
+use crate::fetch::check::Checker;
 use crate::fetch::{Chunk, FetchPosition, Reservation, Sink};
-use crate::{Error, ReadError, ReadRecord};
+use crate::{Error, Position, ReadError, ReadRecord, Until};
 
 impl<O: Sink> Fetcher<O> {
     /// Validates a fetch response and passes its records to the sink. Returns whether the fetcher

@@ -17,7 +17,6 @@ use crate::queues::{
     topic_name,
 };
 use crate::request::{at_most, invalid, size, time};
-use crate::security::call_limits::Class;
 use crate::security::permit::Route;
 use crate::{Error, Session, limits};
 

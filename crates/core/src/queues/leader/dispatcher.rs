@@ -247,10 +247,10 @@ impl Dispatcher {
             queue.entries_max =
                 (used(queue) + share).clamp(ENTRIES_PER_QUEUE_MIN, ENTRIES_PER_QUEUE_MAX);
             if used(queue) >= queue.entries_max {
-                self.cx
-                    .core
-                    .limits()
-                    .report(Limit::QueueRecords, Some(&format!("queue {}", queue.queue.name)));
+                self.cx.core.limits().report(
+                    Limit::QueueRecords,
+                    Some(&format!("queue {}", queue.backlog.queue().name)),
+                );
             }
         }
     }

@@ -141,7 +141,7 @@ impl SequencerTask {
                 Some(State::Running) => self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX,
                 Some(State::Draining | State::Drained) => false,
             };
-            let round_trip = || self.limits.peers.quorum_round_trip(&self.replica.status().voters);
+            let round_trip = || self.limits.peers.quorum_round_trip(&self.replica.voters());
             let takes_batches = takes
                 && !self.limits.background.must_wait(
                     self.replica.group,
