@@ -49,6 +49,8 @@ const SWEEP_TICKETS_MIN: usize = 1024;
 struct Tickets {
     queue: VecDeque<Ticket>,
     sweep_at: usize,
+    /// How often [`CacheBudget::age`] was called.
+    period: u64,
 }
 
 /// An item in the eviction queue. It says that the entries of `log` below `end` are flushed and may
@@ -57,6 +59,7 @@ struct Tickets {
 struct Ticket {
     log: Weak<Log>,
     end: LogIndex,
+    period: u64,
 }
 
 impl CacheBudget {
@@ -64,7 +67,7 @@ impl CacheBudget {
     /// replicate. If it is too large, it takes memory from the page cache.
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
-        let tickets = Tickets { queue: VecDeque::new(), sweep_at: SWEEP_TICKETS_MIN };
+        let tickets = Tickets { queue: VecDeque::new(), sweep_at: SWEEP_TICKETS_MIN, period: 0 };
         let (used, tickets) = (AtomicU64::new(0), Mutex::new(tickets));
         Self { bytes_max, used, tickets, hot: Mutex::default() }
     }
@@ -101,7 +104,8 @@ impl CacheBudget {
     pub(crate) fn flushed(&self, log: Weak<Log>, end: LogIndex) {
         {
             let mut tickets = self.tickets();
-            tickets.queue.push_back(Ticket { log, end });
+            let period = tickets.period;
+            tickets.queue.push_back(Ticket { log, end, period });
             if tickets.queue.len() > tickets.sweep_at {
                 let swept = tickets.sweep();
                 // `swept` holds references to logs, so unlock the queue before dropping it.
@@ -110,10 +114,24 @@ impl CacheBudget {
                 drop(swept);
             }
         }
-        while self.used() > self.bytes_max {
+        if self.used() > self.bytes_max {
+            self.evict_while(|_| self.used() > self.bytes_max);
+        }
+    }
+
+    /// Evicts the entries that were flushed before the previous call. Without this, a light load would
+    /// fill the budget over hours, with entries that were read long ago.
+    pub fn age(&self) {
+        let period = self.tickets().period;
+        self.evict_while(|ticket| ticket.period < period);
+        self.tickets().period += 1;
+    }
+
+    fn evict_while(&self, is_due: impl Fn(&Ticket) -> bool) {
+        loop {
             // Release the eviction queue's lock before calling into the log, which takes its own
             // lock.
-            let ticket = self.tickets().queue.pop_front();
+            let ticket = self.tickets().pop_if(&is_due);
             let Some(ticket) = ticket else { return };
             if let Some(log) = ticket.log.upgrade() {
                 log.evict(ticket.end);
@@ -162,6 +180,10 @@ impl CacheBudget {
 }
 
 impl Tickets {
+    fn pop_if(&mut self, is_due: impl Fn(&Ticket) -> bool) -> Option<Ticket> {
+        if is_due(self.queue.front()?) { self.queue.pop_front() } else { None }
+    }
+
     /// Removes the items of the eviction queue that refer to entries that are no longer cached,
     /// because their log was dropped, truncated or purged. This keeps the queue bounded. It is
     /// cheap, because it runs only when the queue has doubled in length.

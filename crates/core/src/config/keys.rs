@@ -356,7 +356,7 @@ keys! {
     "storage.read_percent": u32 = storage.read_percent in "1" to "100";
     "The percentage of time that fetch streams together may spend reading from disk while the broker receives small, latency-sensitive writes. 100 disables this throttle. Each stream may still read twice as fast as its partition grows, so that it can catch up. A low value slows consumers that read old data, and a high one delays acks to producers."
     "storage.tail_cache": ByteSize = storage.tail_cache in "1MiB" to "64GiB";
-    "The size of the in-memory cache of recent entries, across all partitions. If it is too small, consumers and followers read from disk. A higher value uses more memory."
+    "The size of the in-memory cache of the last two minutes' entries, across all partitions. If it is too small, consumers and followers read from disk. A higher value uses more memory."
     "storage.commands_segment": ByteSize = storage.commands_segment in "4KiB" to "1GiB";
     "The segment size of the metadata log and the group coordinators' logs. Each new segment starts with a snapshot. A small value causes frequent snapshots, and a large one slows startup."
     "storage.free_min": ByteSize = storage.free_min in "0B" to "1024GiB";

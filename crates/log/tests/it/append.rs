@@ -248,6 +248,21 @@ fn unflushed_entries_stay_in_memory_however_small_the_budget() {
 }
 
 #[test]
+fn old_entries_leave_a_cache_that_is_not_full() {
+    let disk = SimDisk::new();
+    let node = Node::start(&disk).cache_bytes(1 << 20);
+    let log = node.create();
+    for _ in 0..2 {
+        fill(&log, 1, 10);
+        node.config.cache.age();
+    }
+    assert!(log.in_memory(LogIndex(9)..LogIndex(10), 1).is_none());
+    assert!(log.in_memory(LogIndex(10)..LogIndex(20), 1).is_some());
+    node.config.cache.age();
+    assert_eq!((node.config.cache.used(), all(&log).len()), (0, 20));
+}
+
+#[test]
 fn a_busy_log_evicts_an_idle_one() {
     let disk = SimDisk::new();
     let node = Node::start(&disk).cache_bytes(10_000);

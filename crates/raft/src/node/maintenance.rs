@@ -17,6 +17,18 @@ const CLEAN_TIMEOUT: Duration = Duration::from_secs(1);
 /// these writes, they are updated only in memory.
 const VOTES_EVERY: Duration = Duration::from_secs(1);
 
+/// An entry stays in the tail cache for at most twice this time.
+const CACHE_PERIOD: Duration = Duration::from_secs(60);
+
+pub(super) async fn age_cache(shared: Arc<Shared>) {
+    loop {
+        sleep(CACHE_PERIOD).await;
+        let cache = Arc::clone(&shared.cache);
+        // This fails only while the node is stopping.
+        let _ = shared.blocking(move || cache.age()).await;
+    }
+}
+
 pub(super) async fn clean(shared: Arc<Shared>) {
     loop {
         sleep(shared.config.clean_every).await;

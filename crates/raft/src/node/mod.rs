@@ -212,6 +212,7 @@ impl Node {
         tasks.spawn(failover::follow_deaths(Arc::clone(&shared), died).boxed());
         tasks.spawn(failover::follow_returns(Arc::clone(&shared)).boxed());
         tasks.spawn(maintenance::clean(Arc::clone(&shared)).boxed());
+        tasks.spawn(maintenance::age_cache(Arc::clone(&shared)).boxed());
         tasks.spawn(recycling::delete_when_low(Arc::clone(&shared)).boxed());
         tasks.spawn(heartbeats::send_heartbeats(Arc::clone(&shared)).boxed());
         tasks.spawn(compaction::compact(Arc::clone(&shared)).boxed());
