@@ -185,7 +185,7 @@ impl Log {
 
     /// Writes the index files of newly closed segments. The caller holds the flush lock. On a full
     /// disk, the next flush retries. Nothing waits for an index, because it can be rebuilt.
-    fn write_indexes(&self) {
+    pub(super) fn write_indexes(&self) {
         loop {
             // Keep this a separate statement, so the state lock is released before the write.
             let next = self.state().next_unindexed();
@@ -221,13 +221,7 @@ impl Log {
             // Roll if this entry starts a new segment. An earlier flush may have rolled already,
             // and then found the disk full.
             if first.begins && segment.first_index() != first.header.position.index {
-                if segment.release_preallocated()? || self.segment_sync.has_journaled() {
-                    self.sync_segment(&segment)?;
-                }
-                self.sync_written()?;
-                let new = self.roll()?;
-                segment.close();
-                segment = new;
+                segment = self.close_and_roll(&segment)?;
             }
             let run = pending[1..]
                 .iter()
@@ -239,6 +233,17 @@ impl Log {
             pending = later;
         }
         if syncs { Ok(self.sync_written()?) } else { Ok(()) }
+    }
+
+    /// Syncs and closes the active segment, and returns the planned next one.
+    pub(super) fn close_and_roll(&self, active: &Segment) -> Result<Arc<Segment>, Failure> {
+        if active.release_preallocated()? || self.segment_sync.has_journaled() {
+            self.sync_segment(active)?;
+        }
+        self.sync_written()?;
+        let new = self.roll()?;
+        active.close();
+        Ok(new)
     }
 
     /// Rolls the log: creates a new active segment, which starts with the next entry to be written.

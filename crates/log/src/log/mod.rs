@@ -23,6 +23,7 @@ mod rewrite;
 mod roll;
 mod salvage;
 mod scrub;
+mod seal;
 mod segment_sync;
 mod state;
 mod torn;

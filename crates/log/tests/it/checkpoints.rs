@@ -31,6 +31,26 @@ fn each_segment_but_the_one_at_zero_wants_a_checkpoint_once() {
 }
 
 #[test]
+fn a_sealed_log_reopens_at_its_end_and_takes_further_entries() {
+    let disk = SimDisk::new();
+    let node = Node::start(&disk).segment_bytes(1 << 20);
+    let log = node.create();
+    fill(&log, 1, 30);
+    let earlier = checkpoint_at(&log, LogIndex(29));
+    log.seal(&earlier).unwrap();
+    assert_eq!(log.segments().len(), 1, "the last entry was not applied");
+    let end = tidelog_log::Checkpoint { index: LogIndex(30), frontier: log.log_tail(), ..earlier };
+    log.seal(&end).unwrap();
+    drop(log);
+
+    let durable = disk.with_durable(|durable| SimDisk::of(durable.clone()));
+    let log = Node::start(&durable).open().log;
+    assert_eq!(log.newest_checkpoint().unwrap(), Some(end));
+    fill(&log, 2, 1);
+    assert_eq!((all(&log).len(), log.segments().len()), (31, 2));
+}
+
+#[test]
 fn apply_knows_a_segments_beginning_before_it_is_flushed() {
     let disk = SimDisk::new();
     let node = Node::stepped(&disk);
