@@ -29,6 +29,7 @@ use crate::identity::Identity;
 use crate::index::{self, Index};
 use crate::limits::budget::Budget;
 use crate::mirror::MirrorRuntime;
+use crate::operations::stop_reservation::StopReservation;
 use crate::queues::QueueRuntime;
 use crate::schemas::ParsedSchemas;
 use crate::security::Security;
@@ -68,6 +69,7 @@ pub struct Core {
     pub(crate) sessions: Opaque<Sessions>,
     /// The measured lag of consumer groups.
     pub(crate) lags: Opaque<Lags>,
+    pub(crate) stop_reservation: StopReservation,
     /// The tasks that finish decided transactions.
     pub(crate) completions: Opaque<Completions>,
     /// The tasks and counters of queues.
@@ -150,6 +152,7 @@ impl Core {
             replacements: Opaque::default(),
             sessions: Opaque::default(),
             lags: Opaque::default(),
+            stop_reservation: StopReservation::default(),
             completions: Opaque::default(),
             queues: Opaque::default(),
             index: Opaque::default(),
@@ -201,10 +204,17 @@ impl Core {
         }
         match self.cluster() {
             Err(error) => Some(error.message),
-            Ok(cluster) => {
-                cluster.not_ready().or_else(|| Some(self.security_tables().err()?.message))
-            }
+            Ok(cluster) => cluster
+                .not_ready()
+                .or_else(|| Some(self.security_tables().err()?.message))
+                .or_else(|| self.opening()),
         }
+    }
+
+    /// The broker's progress, while it opens its replicas after a start.
+    pub(crate) fn opening(&self) -> Option<String> {
+        let (open, expected) = self.running()?.hosted.opening()?;
+        Some(format!("broker {} has opened {open} of {expected} replicas", self.config.broker().0))
     }
 
     /// Whether the broker belongs to a cluster but has not loaded that cluster's metadata yet.

@@ -58,8 +58,8 @@
 //! - **Fast failover.** Nodes probe each other. When a node fails, the followers of its leaders
 //!   campaign in a fixed order, once a quorum agrees that the leader is gone. Randomized election
 //!   timeouts are only the fallback, so they can be long.
-//! - **Quiescence.** An idle Raft group stops its heartbeats and timers. One coalesced heartbeat
-//!   per pair of nodes covers all quiesced Raft groups.
+//! - **Coalesced heartbeats.** One heartbeat per pair of nodes replaces the heartbeats and timers
+//!   of all their Raft groups. An idle Raft group then costs nothing: it is *quiesced*.
 //! - **Readiness.** A leader that loses its quorum doesn't step down (compare thesis 6.2), but
 //!   stops serving after 2 s. A new leader starts serving only after it has applied an entry of its
 //!   own term (paper 8), so the high watermark that consumers see never moves back (compare
@@ -107,7 +107,7 @@
 //! |---|---|
 //! | `node` | Opens replicas, and runs background tasks and recovery |
 //! | `partition`, `metadata`, `coordinator` | The handles that the broker uses |
-//! | `replica` | One openraft instance: leadership, failover, quiescence, membership changes |
+//! | `replica` | One openraft instance: leadership, failover, liveness, membership changes |
 //! | `link` | Connections, failure detection and the gRPC service |
 //! | `store` | openraft's log storage and state machine |
 //! | `throttle` | Rate limits for background work |

@@ -50,7 +50,7 @@ impl Metadata {
     #[must_use]
     pub fn has_leader(&self) -> bool {
         let leads = self.replica.leadership.borrow().ready;
-        leads || self.replica.hears_leader() || self.replica.quiescence.has_leader()
+        leads || self.replica.hears_leader() || self.replica.is_covered()
     }
 
     /// Proposes a command and waits until this node has applied it. Leader only. Dropping the

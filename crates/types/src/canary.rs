@@ -123,11 +123,15 @@ pub enum Canary {
     SweepNotFenced,
     /// Objects are deleted while the newest manifest in the bucket still names them.
     DeletesBeforeManifest,
+    /// A node confirms a leader for a replica that is not running.
+    AbsentReplicaConfirms,
+    /// A leader serves a read because of earlier coalesced heartbeats, without asking its quorum.
+    ReadTrustsHeartbeats,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 54] = [
+    pub const ALL: [Self; 56] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -182,6 +186,8 @@ impl Canary {
         Self::EvictsBeforeUpload,
         Self::SweepNotFenced,
         Self::DeletesBeforeManifest,
+        Self::AbsentReplicaConfirms,
+        Self::ReadTrustsHeartbeats,
     ];
 
     /// Finds a bug by name, ignoring case.

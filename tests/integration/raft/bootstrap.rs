@@ -47,7 +47,7 @@ async fn a_voter_that_bootstraps_late_joins_the_existing_raft_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unused_partitions_quiesce_early_when_there_are_many() {
+async fn unused_partitions_quiesce_at_once() {
     const UNUSED: u32 = 100;
     let mut cluster = Cluster::reserved(1).await;
     cluster.sleep_after = Some(Duration::from_secs(3_600));

@@ -8,6 +8,7 @@ mod cluster;
 mod coordinators;
 mod hazards;
 mod late_messages;
+mod liveness;
 mod one_way;
 mod partitions;
 mod power_loss;

@@ -10,14 +10,14 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::{Cluster, TIMEOUT, until};
 
 /// Longer than any lease and any election timeout of these clusters.
-const LONG: Duration = Duration::from_secs(4);
+pub(crate) const LONG: Duration = Duration::from_secs(4);
 
-async fn sleeps(cluster: &Cluster) {
+pub(crate) async fn sleeps(cluster: &Cluster) {
     let asleep = || cluster.running.values().all(|one| one.node.stats().groups_asleep == 1);
     until("all replicas sleep", asleep).await;
 }
 
-fn terms(cluster: &Cluster) -> BTreeSet<u64> {
+pub(crate) fn terms(cluster: &Cluster) -> BTreeSet<u64> {
     let term = |id: &NodeId| cluster.partition(*id).leadership().borrow().term.0;
     cluster.ids().iter().map(term).collect()
 }
@@ -50,7 +50,6 @@ async fn an_idle_partition_quiesces_and_accepts_the_next_write_immediately() {
     sleeps(&cluster).await;
 }
 
-/// The leader sends no heartbeats while its followers ack entries, and must resume them in time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_never_quiesces_stays_ready_with_and_without_writes() {
     let mut cluster = Cluster::reserved(3).await;
@@ -87,14 +86,14 @@ async fn a_quiesced_partition_fails_over_as_soon_as_its_leader_dies() {
     cluster.kill(leader).await;
     assert_ne!(cluster.leader().await, leader);
     assert_eq!(cluster.produce(1, &["record 1".to_owned()]).await, Offset(1));
-    // The Raft group doesn't quiesce while a member is down, but does once it is back.
+    sleeps(&cluster).await;
     cluster.restart(leader).await;
     sleeps(&cluster).await;
     assert_eq!(cluster.read(leader, Offset(2)).await, ["record 0", "record 1"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_returning_follower_wakes_the_leader_without_deposing_it() {
+async fn a_returning_follower_does_not_depose_the_leader() {
     let mut cluster = Cluster::quiescing(3).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;

@@ -51,6 +51,14 @@ fn elsewhere(canary: Canary) -> Option<Test> {
         Canary::ForgottenLogVotes => {
             test("--test=raft", "who_comes_back_empty_elects_nobody_who_missed_that_it_left")
         }
+        // A false confirmation loses no data, so no history shows it.
+        Canary::AbsentReplicaConfirms => {
+            test("--test=raft", "live_nodes_without_their_replicas_do_not_confirm_a_leader")
+        }
+        // A successor must commit, and a client must read, within 2 s of the leader's isolation.
+        Canary::ReadTrustsHeartbeats => {
+            test("--test=raft", "a_leader_that_was_just_cut_off_confirms_no_read")
+        }
         // A well-behaved member stops committing once it has lost its partitions.
         Canary::MemberEpochIgnored => {
             test("--test=state", "random_commands_preserve_the_group_invariants")

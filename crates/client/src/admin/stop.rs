@@ -42,7 +42,22 @@ impl Admin {
     /// # Errors
     /// If the broker does not exist, or no broker responds.
     pub async fn can_stop(&self, broker: BrokerId) -> Result<CanStop, Error> {
-        self.check_stop(v1::CanStopRequest { broker_id: broker.0, rack: String::new() }).await
+        self.check_stop(v1::CanStopRequest { broker_id: broker.0, ..Default::default() }).await
+    }
+
+    /// Like [`Admin::can_stop`], but first reserves the stop: no other broker is told that it can
+    /// stop, until this one has restarted or a minute has passed. The reservation also stands if the
+    /// check then fails, so call this once [`Admin::can_stop`] has passed.
+    ///
+    /// # Errors
+    /// If the broker does not exist, or a live broker does not respond.
+    pub async fn reserve_stop(&self, broker: BrokerId) -> Result<CanStop, Error> {
+        self.check_stop(v1::CanStopRequest {
+            broker_id: broker.0,
+            reserve: true,
+            ..Default::default()
+        })
+        .await
     }
 
     /// Like [`Admin::can_stop`], for all brokers of `rack` at once.
@@ -51,7 +66,7 @@ impl Admin {
     /// If no broker is in that rack, or no broker responds. A broker that is too old to check a rack
     /// reports that broker 0 does not exist.
     pub async fn can_stop_rack(&self, rack: &str) -> Result<CanStop, Error> {
-        self.check_stop(v1::CanStopRequest { broker_id: 0, rack: rack.to_owned() }).await
+        self.check_stop(v1::CanStopRequest { rack: rack.to_owned(), ..Default::default() }).await
     }
 
     async fn check_stop(&self, request: v1::CanStopRequest) -> Result<CanStop, Error> {

@@ -186,9 +186,28 @@ pub(crate) struct Hosted {
     replicas: RwLock<BTreeMap<RaftGroupId, Arc<Replica>>>,
     additions: watch::Sender<()>,
     added: Mutex<BTreeSet<RaftGroupId>>,
+    /// While the replicas from before a restart are being opened, how many there will be.
+    pub(crate) expected: Mutex<Option<usize>>,
 }
 
 impl Hosted {
+    /// How many of the expected replicas are open, until all are.
+    pub(crate) fn opening(&self) -> Option<(usize, usize)> {
+        let expected = (*self.expected.locked())?;
+        Some((self.count(), expected))
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.replicas.read_locked().len()
+    }
+
+    /// Records that a client waits for a partition's leader.
+    pub(crate) fn expedite(&self, group: RaftGroupId) {
+        if let Some(partition) = self.find(group).as_deref().and_then(Replica::partition) {
+            partition.expedite();
+        }
+    }
+
     pub(crate) fn find(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
         self.replicas.read_locked().get(&group).cloned()
     }

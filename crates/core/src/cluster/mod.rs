@@ -333,6 +333,13 @@ impl Cluster {
     /// The error from a local replica that cannot serve: it is not the leader, or its disk failed.
     fn not_serving(&self, replica: &Replica) -> Error {
         let not_leader = self.not_leader(replica.group);
+        if not_leader
+            .leader
+            .as_ref()
+            .is_none_or(|hint| !self.live_brokers().contains(&hint.broker()))
+        {
+            self.hosted.expedite(replica.group);
+        }
         let stopped = replica.raft_status().and_then(|status| status.stopped);
         match stopped {
             Some(reason) if not_leader.leader.is_none() => {

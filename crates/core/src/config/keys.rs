@@ -336,7 +336,7 @@ keys! {
     "limits.producers_per_partition": u32 = capacity.producers_per_partition in "10000" to "300000";
     "The most idempotent producers that may write to one partition within 10 minutes, which is how long it remembers each to detect retries. Further ones must retry. Below feature level 21, the limit is 10000. A higher value uses more [memory](limits.md#memory)."
     "raft.heartbeat": Span = raft.heartbeat in "10ms" to "1s";
-    "The interval between a leader's heartbeats in an active partition. Acked writes replace heartbeats. A short interval costs CPU with many partitions. A leader stops serving when a majority of replicas has not responded for 2 s, so with a long interval a single lost heartbeat can interrupt service."
+    "The interval between heartbeats. One heartbeat, sent at least every 500 ms, covers all partitions that two brokers share. A partition sends its own only to a replica that is behind. A leader stops serving when a majority of replicas has not responded for 2 s, so with a long interval a single lost heartbeat can interrupt service."
     "raft.election_min": Span = raft.election_min in "50ms" to "60s";
     "The minimum Raft election timeout. A dead broker is detected sooner, after `raft.probe_missed`, so this timeout matters when a leader replica fails while its broker stays up. If it is too short, an overloaded broker loses its leaderships. If it is too long, failover from such a replica is slow."
     "raft.election_max": Span = raft.election_max in "100ms" to "120s";
@@ -346,7 +346,7 @@ keys! {
     "raft.probe_missed": Span = raft.probe_missed in "50ms" to "60s";
     "How long a broker may fail to answer the pings of `raft.probe` before it is considered dead. If this is too short, an overloaded broker loses its leaderships. If it is too long, failover from a frozen broker is slow."
     "raft.sleep_after": Span = raft.sleep_after in "0ms" to "1h";
-    "How long a partition must go without writes before it goes idle and stops sending Raft heartbeats. `0ms` keeps heartbeats running. If this is too short, occasional writes each wait an extra round trip to wake the partition. If it is too long, idle partitions cost CPU."
+    "How long a partition must go without writes to count as idle. An idle partition sends nothing to a replica that is not running. With `0ms`, no partition is idle, and each sends its own heartbeats instead of sharing the broker's, which costs far more CPU."
     "storage.flush_threads": u32 = storage.flush_threads in "1" to "64";
     "The number of threads that write and fsync logs. With too few, writes wait for a free thread, which delays acks. More threads than the disk can serve at once bring no gain."
     "storage.read_threads": u32 = storage.read_threads in "1" to "64";

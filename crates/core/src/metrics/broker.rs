@@ -66,6 +66,15 @@ pub(super) fn show_node(page: &mut Page, core: &Core, cluster: &Cluster) {
     let stats = cluster.node.stats();
     page.one(&m::GROUPS, stats.groups);
     page.one(&m::GROUPS_ASLEEP, stats.groups_asleep);
+    page.one(&m::RAFT_PROPOSALS, stats.proposed_entries);
+    page.many(
+        &m::RAFT_REQUESTS,
+        [
+            (["entries"], stats.entry_requests),
+            (["commit"], stats.commit_requests),
+            (["heartbeat"], stats.heartbeat_requests),
+        ],
+    );
     page.one(&m::FDATASYNC_CALLS, stats.fdatasync_calls);
     page.one(&m::SYNCED_BYTES, stats.synced_bytes);
     page.one(&m::SCRUBBED_BYTES, stats.scrubbed_bytes);

@@ -164,7 +164,9 @@ families! {
     }
     "Raft" {
         GROUPS: Gauge "tidelog_groups" [], "Raft groups open on this broker: one per replica, plus the metadata.";
-        GROUPS_ASLEEP: Gauge "tidelog_groups_asleep" [], "Raft groups on this broker that have stopped sending heartbeats because they are idle.";
+        GROUPS_ASLEEP: Gauge "tidelog_groups_asleep" [], "Raft groups on this broker that are idle, and need no heartbeats or timers of their own.";
+        RAFT_PROPOSALS: Counter "tidelog_raft_proposals_total" [], "Log entries proposed by leaders on this broker.";
+        RAFT_REQUESTS: Counter "tidelog_raft_requests_total" ["kind"], "Requests that leaders on this broker sent for single Raft groups: with `entries`, with only the `commit` index, or as a `heartbeat`.";
         ELECTIONS_WON: Counter "tidelog_elections_won_total" [], "Elections won by replicas on this broker.";
         LEADER_CHANGES: Counter "tidelog_leader_changes_total" [], "Changes of leader or leader epoch seen by replicas on this broker.";
         HANDED_BACK: Counter "tidelog_leaderships_handed_back_total" [], "Automatic leadership transfers to a preferred or healthier replica.";

@@ -62,6 +62,7 @@ fn names_follow_the_conventions_of_prometheus() {
             "reason",
             "result",
             "limit",
+            "kind",
             "method",
             "action",
         ];

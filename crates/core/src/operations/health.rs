@@ -18,9 +18,6 @@ use crate::cluster::{Cluster, Phase};
 use crate::replicas::availability::Availability;
 use crate::{Session, Tls, limits};
 
-/// A follower that lags by more log entries than this makes its partition under-replicated.
-const LAG_ENTRIES_MAX: u64 = 10_000;
-
 /// The delay before the brokers are asked again about Raft groups that seem to be offline. A
 /// leadership transfer takes less, and so does not count as an outage.
 const RECHECK_DELAY: Duration = Duration::from_millis(200);
@@ -114,6 +111,7 @@ struct Problems {
     mirror_warnings: Vec<String>,
     remote_warnings: Vec<String>,
     limit_warnings: Vec<String>,
+    opening: Vec<String>,
 }
 
 impl Problems {
@@ -131,6 +129,7 @@ impl Problems {
             mirror_warnings: availability.mirror_warnings.clone(),
             remote_warnings: availability.remote_warnings.clone(),
             limit_warnings: availability.limit_warnings.clone(),
+            opening: availability.opening.clone(),
             ..self
         }
     }
@@ -167,7 +166,11 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
     let links = cluster.node.one_way_links().into_iter();
     let one_way: Vec<_> =
         links.map(|it| OneWayLink { from_broker_id: it.from.0, to_broker_id: it.to.0 }).collect();
-    let has_broker_problem = !dead.is_empty() || !low.is_empty() || !off.is_empty();
+    let slow = ids(cluster.node.slow());
+    let delays = slow.iter().map(|id| format!("broker {id} is far slower than its peers"));
+    let delays: String = delays.chain(problems.opening).map(|line| format!("; {line}")).collect();
+    let has_broker_problem =
+        !delays.is_empty() || !dead.is_empty() || !low.is_empty() || !off.is_empty();
     let status = if controller.is_none() || leaderless.count > 0 {
         HealthStatus::Unavailable
     } else if has_broker_problem || !one_way.is_empty() || under.count > 0 {
@@ -187,7 +190,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         status: status.into(),
         summary: format!(
             "{} of {brokers} brokers are alive; {counted}: {} offline, {} \
-             under-replicated{}{}{}{}{}",
+             under-replicated{delays}{}{}{}{}{}",
             brokers - dead.len(),
             leaderless.count,
             under.count,
@@ -215,6 +218,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         under_replicated: under.named,
         low_on_space_broker_ids: low,
         clock_off_broker_ids: off,
+        slow_broker_ids: slow,
         one_way_links: one_way,
         awaited_brokers: problems.awaited,
         queue_warnings: problems.queue_warnings,
@@ -264,7 +268,7 @@ fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
 }
 
 /// Whether a partition is under-replicated: one of its brokers is down or refilling, its local
-/// replica is out of service, or a follower lags too far. Only the partition's leader can detect lag.
+/// replica is out of service, or a follower lags.
 pub(crate) fn is_under_replicated(
     cluster: &Cluster,
     machine: &Machine,
@@ -272,23 +276,11 @@ pub(crate) fn is_under_replicated(
     group: RaftGroupId,
     partition: &Partition,
 ) -> bool {
-    let is_lost = |node: &NodeId| machine.has_removed(*node);
-    if partition.replicas.iter().any(|id| !live.contains(id))
-        || partition.voters.iter().any(is_lost)
-    {
-        return true;
-    }
-    let Some(replica) = cluster.hosted.find(group) else { return false };
-    let Some(status) = replica.raft_status() else { return true };
-    if !replica.leads() {
-        return false;
-    }
-    let last = status.last.map_or(0, |last| last.index.0);
-    let behind = |node: &tidelog_types::NodeId| {
-        let matched = status.matched.get(node).copied().flatten().map_or(0, |index| index.0);
-        *node != cluster.me && last.saturating_sub(matched) > LAG_ENTRIES_MAX
-    };
-    status.voters.iter().any(behind)
+    let is_behind =
+        |node: &NodeId| machine.has_removed(*node) || cluster.node.is_lagging(group, *node);
+    partition.replicas.iter().any(|id| !live.contains(id))
+        || partition.voters.iter().any(is_behind)
+        || cluster.hosted.find(group).is_some_and(|replica| replica.leadership().is_none())
 }
 
 #[cfg(test)]

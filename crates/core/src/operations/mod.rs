@@ -14,3 +14,4 @@ pub(crate) mod replacement;
 mod replication_factor;
 mod settings;
 mod stop;
+pub(crate) mod stop_reservation;

@@ -16,6 +16,13 @@ impl Session {
     ) -> Result<CanStopResponse, Error> {
         self.authorize(Operation::Describe, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
+        let reservation = &self.core.stop_reservation;
+        if !self.may_forward() && request.reserve {
+            return Ok(reservation
+                .admit(&cluster, &request)
+                .map(|reason| reserved(&request, reason))
+                .unwrap_or_default());
+        }
         if !self.may_forward() {
             let found = check_local(&cluster, &stopping(&cluster, &request)).await;
             let led = found.led.iter().map(|group| group.to_bytes().to_vec().into()).collect();
@@ -23,6 +30,14 @@ impl Session {
         }
         let caught_up = cluster.refresh().await;
         check_exists(&cluster, &request)?;
+        let refusal = match request.reserve {
+            true => reservation.reserve_everywhere(&cluster, &request).await?,
+            false => reservation.admit(&cluster, &request),
+        };
+        if let Some(reason) = refusal {
+            return Ok(reserved(&request, reason));
+        }
+        let request = CanStopRequest { reserve: false, ..request };
         let found = check_everywhere(&cluster, &request, caught_up).await;
         Ok(response(&cluster, &request, &found, limits::HEALTH_PARTITIONS_MAX))
     }
@@ -35,6 +50,24 @@ fn check_exists(cluster: &Cluster, request: &CanStopRequest) -> Result<(), Error
         "" if machine.broker(broker).is_none() => Err(unknown_broker(&machine, broker)),
         rack if rack.is_empty() || racks.contains(rack) => Ok(()),
         rack => Err(invalid(format!("no broker is in rack {rack:.100}: the racks are {racks:?}"))),
+    }
+}
+
+fn subject(request: &CanStopRequest) -> String {
+    match request.rack.as_str() {
+        "" => format!("broker {}", request.broker_id),
+        rack => format!("rack {rack:?}"),
+    }
+}
+
+/// The response while another broker has a reservation. Older clients decide by the risks.
+fn reserved(request: &CanStopRequest, reason: String) -> CanStopResponse {
+    CanStopResponse {
+        summary: format!("{} cannot stop while another broker is stopping", subject(request)),
+        risks: vec![StopRisk { reason, ..StopRisk::default() }],
+        risk_count: 1,
+        rack: request.rack.clone(),
+        ..CanStopResponse::default()
     }
 }
 
@@ -51,10 +84,7 @@ fn response(
         reason: reason.clone(),
     };
     let (risks, groups) = (found.risks.len(), found.led.len());
-    let subject = match request.rack.as_str() {
-        "" => format!("broker {}", request.broker_id),
-        rack => format!("rack {rack:?}"),
-    };
+    let subject = subject(request);
     let summary = match risks {
         0 => {
             format!("{subject} can stop: {groups} Raft groups keep their majority without it")

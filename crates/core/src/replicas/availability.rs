@@ -38,6 +38,8 @@ pub(crate) struct Availability {
     pub(crate) mirror_warnings: Vec<String>,
     pub(crate) remote_warnings: Vec<String>,
     pub(crate) limit_warnings: Vec<String>,
+    /// The progress of each broker that is still opening its replicas.
+    pub(crate) opening: Vec<String>,
 }
 
 impl Availability {
@@ -68,6 +70,7 @@ impl Availability {
         self.queue_warnings.extend(report.queue_warnings);
         self.queue_warnings.truncate(queues::health::WARNINGS_MAX);
         self.limit_warnings.extend(report.limit_warnings);
+        self.opening.extend(Some(report.opening).filter(|line| !line.is_empty()));
         self.remote_warnings.extend(report.remote_warnings);
         self.remote_warnings.truncate(tiering::health::WARNINGS_MAX);
         self.mirror_warnings.extend(report.mirror_warnings);
@@ -106,6 +109,7 @@ pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailability
         queue_warnings,
         mirror_warnings,
         limit_warnings: core.limits.warnings(cluster.me.broker.0),
+        opening: core.opening().unwrap_or_default(),
         remote_warnings: tiering::health::warnings(core, cluster),
         ..Default::default()
     };

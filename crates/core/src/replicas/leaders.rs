@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Leadership, RaftStatus, Role};
 use tidelog_state::metadata::{Command, LeaderReport};
+use tidelog_types::partitioner::partition_for_key;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::{mpsc, watch};
@@ -44,11 +46,13 @@ const BALANCE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a broker must have been alive before leadership is transferred back to it.
 const ALIVE_FOR: Duration = Duration::from_secs(10);
 
-/// The most leadership transfers per round. Each one briefly stalls the partition's producers.
-const TRANSFERS_PER_ROUND_MAX: usize = 8;
+/// The most concurrent transfers back to preferred replicas, and the least time for each. A faster
+/// return would take CPU time from clients.
+const RETURNS_MAX: usize = 20;
+const RETURN_TIME_MIN: Duration = Duration::from_millis(100);
 
-/// The delay between transfers within a round.
-const TRANSFER_DELAY: Duration = Duration::from_millis(200);
+/// A replica must have responded within this time to be given the leadership.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// How often the broker checks whether it should give up its leaderships, for example because its
 /// disk is nearly full.
@@ -200,17 +204,13 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
         }
         let settled =
             |node: &NodeId| alive_since.get(node).is_some_and(|since| since.elapsed() >= ALIVE_FOR);
-        let mut transfers = 0;
-        for replica in cluster.hosted.all() {
-            if transfers == TRANSFERS_PER_ROUND_MAX {
-                break;
+        let (core, cluster) = (&core, &cluster);
+        let give_back = |replica: Arc<Replica>| async move {
+            if let Some(to) = better_leader(cluster, &replica, settled) {
+                join(transfer(core, &replica, to), sleep(RETURN_TIME_MIN)).await;
             }
-            if let Some(to) = better_leader(&cluster, &replica, settled) {
-                transfer(&core, &replica, to).await;
-                transfers += 1;
-                sleep(TRANSFER_DELAY).await;
-            }
-        }
+        };
+        stream::iter(cluster.hosted.all()).for_each_concurrent(RETURNS_MAX, give_back).await;
     }
 }
 
@@ -254,7 +254,11 @@ fn healthy_successor(
     if status.voters.iter().filter(could).count() <= status.voters.len() / 2 {
         return None;
     }
-    let best = status.voters.iter().filter(could).max_by_key(|node| matched(node))?;
+    // Break ties differently for each partition, so that the leaderships spread.
+    let mut candidates = Vec::from_iter(status.voters.iter().filter(could));
+    let first = partition_for_key(&replica.group.to_bytes(), candidates.len() as u32);
+    candidates.rotate_left(first as usize);
+    let best = candidates.into_iter().max_by_key(|node| matched(node))?;
     is_caught_up(&status, *best).then_some(*best)
 }
 
@@ -292,6 +296,7 @@ fn better_leader(
             && replica.raft_status().is_some_and(|status| {
                 status.voters.contains(&node)
                     && cluster.node.reaches_quorum(node, &status.voters)
+                    && status.silent.get(&node).is_some_and(|silence| *silence < SILENCE_MAX)
                     && is_caught_up(&status, node)
             })
     };

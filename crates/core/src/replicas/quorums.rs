@@ -22,7 +22,7 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long another broker may take to check the Raft groups that it leads.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The results of a `CanStop` check, for the Raft groups that have a voter on a broker to be
 /// stopped.

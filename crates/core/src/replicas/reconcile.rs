@@ -21,6 +21,7 @@ use tidelog_raft::{Bootstrap, Configs, Error as RaftError, PartitionConfig, with
 use tidelog_state::metadata::{Command, Machine, Partition, TopicState};
 use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::Tables;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, NodeId, PartitionId, RaftGroupId, TopicId, TopicName, canary};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
@@ -128,11 +129,16 @@ async fn reconcile(
         !needs_fresh_metadata(cluster, scope)
     };
     wanted.retain(|wanted| !reconfigure(cluster, wanted));
+    let stored = wanted.iter().filter(|wanted| cluster.node.holds(wanted.group)).count();
+    // A few replicas, as after a repair, must not take the broker out of service.
+    *cluster.hosted.expected.locked() =
+        (stored > CONCURRENT_OPENS_MAX).then(|| cluster.hosted.count() + wanted.len());
     let opened = stream::iter(followers_first(wanted))
         .map(|wanted| open(cluster, wanted, &config.limits))
         .buffer_unordered(CONCURRENT_OPENS_MAX)
         .fold(true, |all, one| async move { all && one });
     let opened = opened.await;
+    *cluster.hosted.expected.locked() = None;
     let deleted = delete(cluster, scope).await;
     opened && deleted && left
 }

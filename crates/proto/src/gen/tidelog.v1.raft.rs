@@ -382,9 +382,21 @@ pub struct ProbeReply {
     /// True if the node's disk is so full or slow that it takes no records from leaders.
     #[prost(bool, tag = "7")]
     pub rejects_records: bool,
+    /// Whether the node also supports a Beat with active Raft groups, and one that confirms a read.
+    #[prost(bool, tag = "8")]
+    pub beats_for_all: bool,
+    /// True while the node shuts down. It should then not lead partitions.
+    #[prost(bool, tag = "9")]
+    pub is_stopping: bool,
+    /// The share of the last seconds in which the node's process or disk was stalled, in percent.
+    #[prost(uint32, tag = "10")]
+    pub stalled_percent: u32,
+    /// True if the node is far slower than its peers. It should then not lead partitions.
+    #[prost(bool, tag = "11")]
+    pub is_slow: bool,
 }
-/// Beat is a coalesced heartbeat. It covers all quiesced (idle) Raft groups in which the caller is
-/// the leader and the receiver is a follower.
+/// Beat is a coalesced heartbeat. It covers the Raft groups in which the caller is the leader and
+/// the receiver is a member.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Beat {
     /// The Raft groups. Empty if they are unchanged since the caller last sent this list.
@@ -393,8 +405,19 @@ pub struct Beat {
     /// Identifies the list, so that later heartbeats can refer to it without repeating it.
     #[prost(uint64, tag = "2")]
     pub list: u64,
+    /// True if `groups` and `lagging` are a new list, even an empty one. A caller that sets this
+    /// understands BeatReply.absent.
+    #[prost(bool, tag = "3")]
+    pub has_list: bool,
+    /// The live voters that lag, in all Raft groups that the caller leads.
+    #[prost(message, repeated, tag = "4")]
+    pub lagging: ::prost::alloc::vec::Vec<LaggingVoter>,
+    /// True if this is not a heartbeat, and only asks whether the receiver is still in the terms of
+    /// `groups`. BeatReply.holds has the answer.
+    #[prost(bool, tag = "5")]
+    pub confirms_read: bool,
 }
-/// SleepingGroup is a quiesced Raft group.
+/// SleepingGroup is a Raft group in a coalesced heartbeat.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SleepingGroup {
     /// The Raft group, encoded as in RaftRequest.
@@ -403,21 +426,33 @@ pub struct SleepingGroup {
     /// The caller's term as leader.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Index of the last entry. Every member has that entry and knows that it is committed.
+    /// If the Raft group is idle, the index of its last entry, which is committed. Otherwise 0.
     #[prost(uint64, tag = "3")]
     pub last: u64,
 }
-/// BeatReply is the response to a coalesced heartbeat.
+/// LaggingVoter is a follower that has lacked a committed entry for too long.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LaggingVoter {
+    /// The Raft group, encoded as in RaftRequest.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub group: ::prost::bytes::Bytes,
+    /// The follower.
+    #[prost(uint64, tag = "2")]
+    pub node: u64,
+}
+/// BeatReply is the response to a coalesced heartbeat. It confirms the Raft groups that it omits.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BeatReply {
-    /// Indexes into Beat.groups of the Raft groups that the receiver doesn't consider quiesced under
-    /// this leader. The caller must wake them.
+    /// Indexes into Beat.groups of the replicas that need requests of their own from the leader.
     #[prost(uint32, repeated, tag = "1")]
     pub awake: ::prost::alloc::vec::Vec<u32>,
-    /// True if the Beat omitted its groups and all Raft groups in its list are still quiesced on the
-    /// receiver. Otherwise the next Beat must list them.
+    /// True if the Beat omitted its groups, and the last response to that list still holds. Otherwise
+    /// the next Beat must list them.
     #[prost(bool, tag = "2")]
     pub holds: bool,
+    /// Indexes into Beat.groups of the replicas that are not open, or cannot take requests.
+    #[prost(uint32, repeated, tag = "3")]
+    pub absent: ::prost::alloc::vec::Vec<u32>,
 }
 /// Campaign asks a voter to start an election immediately.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -862,6 +897,9 @@ pub struct ReportAvailabilityResponse {
     /// The limits that this broker has reached recently.
     #[prost(string, repeated, tag = "6")]
     pub limit_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// While the broker opens its replicas after a start, its progress in one line. Otherwise empty.
+    #[prost(string, tag = "7")]
+    pub opening: ::prost::alloc::string::String,
 }
 /// TornTailWait is a replica that discarded an incomplete write, and waits for other voters to tell
 /// whether that write was committed.

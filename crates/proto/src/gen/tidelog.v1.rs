@@ -672,6 +672,9 @@ pub struct ClusterHealthResponse {
     /// The limits that brokers have reached in the last five minutes. They don't affect `status`.
     #[prost(string, repeated, tag = "23")]
     pub limit_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The brokers that are far slower than their peers, and therefore give up their leaderships.
+    #[prost(uint32, repeated, tag = "24")]
+    pub slow_broker_ids: ::prost::alloc::vec::Vec<u32>,
 }
 /// BrokerReplacement is the state of a broker that has lost its disk.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1138,6 +1141,10 @@ pub struct CanStopRequest {
     /// The rack whose brokers are all to be stopped at once.
     #[prost(string, tag = "2")]
     pub rack: ::prost::alloc::string::String,
+    /// Also reserves the stop, whatever the check finds: no other broker is then told that it can stop,
+    /// until these have restarted or a minute has passed. Set it once a plain check has passed.
+    #[prost(bool, tag = "3")]
+    pub reserve: bool,
 }
 /// CanStopResponse reports which partitions would become unavailable without the broker.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -101,6 +101,9 @@ where
         }
         let result = self.step().await.transpose()?;
         self.failed = !matches!(result, Ok(Ok(_)));
+        if self.failed {
+            self.link.record_failure();
+        }
         Some(result)
     }
 
@@ -230,6 +233,7 @@ where
         };
         stream.send(RequestBody::Append(message), bytes).await.map_err(unreachable)?;
         debug_assert!(self.outstanding < STREAM_WINDOW, "the append window was exceeded");
+        self.link.count_request(entries);
         self.outstanding += 1;
         self.sent_at = Instant::now();
         let link = self.link;

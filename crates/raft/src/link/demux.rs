@@ -15,12 +15,12 @@ use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest};
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
-use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term};
+use tidelog_types::{NodeId, RaftGroupId};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 
 use super::server::{Host, RequestHandler, not_here};
-use super::{STREAM_WINDOW, wire};
+use super::{STREAM_WINDOW, beats, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
 use crate::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
@@ -81,6 +81,7 @@ impl Demux {
                 self.is_control = true;
                 let reachability = &self.groups.peers().reachability;
                 reachability.record(self.from, probe.reachability.as_ref());
+                let pace = self.groups.pace();
                 let reply = v1::ProbeReply {
                     run: self.run,
                     low_on_space: self.groups.is_low_on_space(),
@@ -88,13 +89,20 @@ impl Demux {
                     clock_ms: self.groups.clock().0,
                     clock_in_doubt: self.groups.is_clock_suspect(),
                     beats: true,
+                    beats_for_all: true,
+                    is_stopping: self.groups.is_stopping(),
+                    stalled_percent: pace.stalled_percent,
+                    is_slow: pace.is_slow,
                     reachability: Some(reachability.own_report()),
                 };
                 self.respond(stream, ResponseBody::Probe(reply));
                 return Ok(());
             }
             RequestBody::Beat(beat) => {
-                self.respond(stream, ResponseBody::Beat(self.handle_heartbeat(beat)));
+                self.respond(
+                    stream,
+                    ResponseBody::Beat(beats::respond(&*self.groups, self.from, &beat)),
+                );
                 return Ok(());
             }
             RequestBody::End(_) => {
@@ -183,27 +191,6 @@ impl Demux {
             RequestBody::End(_) | RequestBody::Probe(_) | RequestBody::Beat(_) => {}
         }
         Ok(())
-    }
-
-    /// Handles a coalesced heartbeat: one message that replaces the heartbeats of all idle Raft
-    /// groups that the calling node leads. The response lists the Raft groups whose replica on this
-    /// node is not idle.
-    fn handle_heartbeat(&self, beat: v1::Beat) -> v1::BeatReply {
-        let (heartbeats, list) = (self.groups.heartbeats(), beat.list);
-        if beat.groups.is_empty() {
-            return v1::BeatReply { awake: vec![], holds: heartbeats.repeat_list(self.from, list) };
-        }
-        let change_count = heartbeats.change_count();
-        let quiesces = |asked: &v1::SleepingGroup| {
-            let handler =
-                wire::group(&asked.group).ok().and_then(|group| self.groups.handler(group));
-            let (term, last) = (Term(asked.term), LogIndex(asked.last));
-            handler.is_some_and(|handler| handler.quiesce_under(self.from, term, last, list))
-        };
-        let awake = (0..).zip(&beat.groups).filter(|(_, asked)| !quiesces(asked));
-        let awake: Vec<u32> = awake.map(|(index, _)| index).collect();
-        heartbeats.record_list(self.from, list, awake.is_empty(), change_count);
-        v1::BeatReply { awake, holds: false }
     }
 
     fn takes_records(&self) -> bool {

@@ -8,7 +8,7 @@
 //!   [`session`]. Each [`peer`] maintains its connection and detects failures.
 //!   A busy leader sends less often to the [`stragglers`], which its commits don't need.
 //! - Receiving: [`server`] checks the caller's identity, and [`demux`] routes each request to its
-//!   Raft group.
+//!   Raft group. [`beats`] handles the heartbeats that cover many Raft groups.
 //! - [`wire`] converts between openraft's messages and protobuf.
 //! - [`handshake`] identifies a broker before Raft runs, and [`fence`] keeps out brokers that were
 //!   declared lost.
@@ -16,7 +16,9 @@
 mod appends;
 mod backoff;
 mod batches;
+mod beats;
 mod channel;
+pub(crate) mod contact;
 pub mod decoders;
 mod demux;
 pub(crate) mod fence;
@@ -32,6 +34,7 @@ mod round_trips;
 pub(crate) mod server;
 pub(crate) mod session;
 pub(crate) mod stragglers;
+pub(crate) mod traffic;
 pub(crate) mod wire;
 
 use std::time::Duration;

@@ -25,6 +25,7 @@ use tidelog_types::{LogPosition, NodeId, RaftGroupId};
 use tokio::time::timeout;
 
 use super::appends::Appends;
+use super::contact::Contact;
 use super::peer::{Connection, Peer, PeerStatus};
 use super::peers::Peers;
 use super::rejections::PreVoteRejections;
@@ -56,6 +57,7 @@ pub(crate) struct Network {
     pub(crate) peers: Arc<Peers>,
     pub(crate) rejections: Arc<PreVoteRejections>,
     pub(crate) stragglers: Arc<Stragglers>,
+    pub(crate) contact: Arc<Contact>,
 }
 
 impl Network {
@@ -64,7 +66,8 @@ impl Network {
         let rejections = Arc::clone(&self.rejections);
         let stragglers = matches!(lane, Lane::Appends).then(|| Arc::clone(&self.stragglers));
         let acked = Mutex::default();
-        Link { group: self.group, peer, peers, rejections, stragglers, lane, acked }
+        let contact = Arc::clone(&self.contact);
+        Link { group: self.group, peer, peers, contact, rejections, stragglers, lane, acked }
     }
 }
 
@@ -94,6 +97,7 @@ pub(crate) struct Link {
     pub(super) group: RaftGroupId,
     pub(super) peer: Arc<Peer>,
     pub(super) peers: Arc<Peers>,
+    contact: Arc<Contact>,
     rejections: Arc<PreVoteRejections>,
     /// `None` for a link that carries only heartbeats.
     pub(super) stragglers: Option<Arc<Stragglers>>,
@@ -129,7 +133,22 @@ impl Link {
         }
     }
 
-    /// Waits until the follower is no longer considered dead. Call this before asking openraft for
+    pub(super) fn record_failure(&self) {
+        if matches!(self.lane, Lane::Appends) {
+            self.contact.record_failed_append(self.peer.node());
+        }
+    }
+
+    pub(super) fn count_request(&self, entries: usize) {
+        let counter = match (self.lane, entries) {
+            (Lane::Control, _) => &self.peers.traffic.heartbeats,
+            (Lane::Appends, 0) => &self.peers.traffic.commit_only,
+            (Lane::Appends, _) => &self.peers.traffic.with_entries,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Waits until the follower is neither dead nor paused. Call this before asking openraft for
     /// entries to send. Otherwise openraft would read entries for every failed attempt, and keep
     /// them in memory until the next attempt.
     pub(super) async fn wait_until_alive(&self) -> Result<(), RpcError> {
@@ -138,9 +157,12 @@ impl Link {
         }
         let mut status = self.peer.status();
         let lives = status.wait_for(|now| *now != PeerStatus::Dead);
-        match timeout(DEAD_FOLLOWER_TIMEOUT, lives).await {
-            Ok(_) => Ok(()),
-            Err(_) => Err(unreachable(format!("node {} is down", self.peer.node()))),
+        let is_alive = timeout(DEAD_FOLLOWER_TIMEOUT, lives).await.is_ok();
+        self.contact.until_resumed(self.peer.node()).await;
+        if is_alive || *status.borrow() != PeerStatus::Dead {
+            Ok(())
+        } else {
+            Err(unreachable(format!("node {} is down", self.peer.node())))
         }
     }
 

@@ -40,6 +40,21 @@ pub enum PeerStatus {
     Dead,
 }
 
+/// The Raft groups that a peer's version accepts in a coalesced heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Coalescing {
+    Never,
+    Idle,
+    All,
+}
+
+/// How much a node stalls, and whether that makes it far slower than its peers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pace {
+    pub(crate) stalled_percent: u32,
+    pub(crate) is_slow: bool,
+}
+
 /// The threshold, in milliseconds, for detecting a jump of a peer's wall clock. Each time that the
 /// peer reports is compared with its previous report plus the time elapsed since.
 const CLOCK_JUMP_MS: i64 = 60 * 1000;
@@ -126,9 +141,11 @@ struct Observed {
     lost: Option<Instant>,
     /// The peer's last reported wall clock, and when it was received.
     clock: Option<(Timestamp, Instant)>,
-    /// Whether the peer supports coalesced heartbeats (one message for all idle Raft groups).
-    /// `None` until it reports that on the current connection.
-    coalesces: Option<bool>,
+    restarted: Option<Instant>,
+    /// `None` until the peer reports it on the current connection.
+    coalesces: Option<Coalescing>,
+    is_stopping: bool,
+    pace: Pace,
     round_trips: RoundTrips,
     low_on_space: bool,
     rejects_records: bool,
@@ -372,9 +389,23 @@ impl Peer {
         self.observed.locked().rejects_records
     }
 
-    /// Whether the peer reported a nearly full disk or a possibly skewed clock.
+    /// Whether the peer reported a nearly full disk or a possibly skewed clock, or that it is slow
+    /// or stopping.
     pub(crate) fn is_unfit_to_lead(&self) -> bool {
-        self.is_low_on_space() || self.observed.locked().clock_in_doubt
+        let observed = self.observed.locked();
+        observed.low_on_space
+            || observed.clock_in_doubt
+            || observed.is_stopping
+            || observed.pace.is_slow
+    }
+
+    pub(crate) fn pace(&self) -> Pace {
+        self.observed.locked().pace
+    }
+
+    /// When this node last noticed that the peer had restarted.
+    pub(crate) fn restarted(&self) -> Option<Instant> {
+        self.observed.locked().restarted
     }
 
     /// The network's round trip to the peer, while it is connected.
@@ -390,7 +421,7 @@ impl Peer {
 
     /// Whether the peer supports coalesced heartbeats. `None` unless it is live and has reported
     /// that on the current connection.
-    pub(crate) fn supports_coalescing(&self) -> Option<bool> {
+    pub(crate) fn supports_coalescing(&self) -> Option<Coalescing> {
         let support = self.observed.locked().coalesces;
         support.filter(|_| *self.status.borrow() == PeerStatus::Live)
     }
@@ -413,9 +444,17 @@ impl Peer {
         if !is_steady {
             self.sinks.clock_changes.fetch_add(1, Ordering::Relaxed);
         }
-        self.observed.locked().coalesces = Some(reply.beats);
+        self.observed.locked().coalesces = Some(match (reply.beats, reply.beats_for_all) {
+            (false, _) => Coalescing::Never,
+            (true, false) => Coalescing::Idle,
+            (true, true) => Coalescing::All,
+        });
+        self.observed.locked().is_stopping = reply.is_stopping;
+        self.observed.locked().pace =
+            Pace { stalled_percent: reply.stalled_percent, is_slow: reply.is_slow };
         if run.replace(reply.run).is_some_and(|before| before != reply.run) {
             info!(node = %self.node, "peer restarted");
+            self.observed.locked().restarted = Some(Instant::now());
             self.report_death();
         }
         self.sinks.reachability.record(self.node, reply.reachability.as_ref());

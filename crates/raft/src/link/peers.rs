@@ -15,8 +15,9 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::fence::Fence;
-use super::peer::{Peer, PeerStatus, Probing, Sinks};
+use super::peer::{Coalescing, Pace, Peer, PeerStatus, Probing, Sinks};
 use super::reachability::Reachability;
+use super::traffic::Traffic;
 use crate::environment::Environment;
 use crate::environment::connector::Connector;
 use crate::environment::hooks::Hooks;
@@ -44,6 +45,7 @@ pub(crate) struct Peers {
     /// Throttles replication to learners.
     pub(crate) learner_throttle: LearnerThrottle,
     pub(crate) reachability: Arc<Reachability>,
+    pub(crate) traffic: Traffic,
     known: Mutex<Known>,
     liveness: watch::Sender<Liveness>,
     sinks: Arc<Sinks>,
@@ -104,6 +106,7 @@ impl Peers {
             probing,
             learner_throttle,
             reachability: Arc::clone(&sinks.reachability),
+            traffic: Traffic::default(),
             known,
             liveness,
             sinks,
@@ -250,6 +253,22 @@ impl Peers {
         live.map(|(node, _)| *node).chain([self.me]).collect()
     }
 
+    pub(crate) fn is_live(&self, peer: NodeId) -> bool {
+        self.liveness.borrow().get(&peer) == Some(&PeerStatus::Live)
+    }
+
+    /// Returns how much each live peer stalls.
+    pub(crate) fn paces(&self) -> BTreeMap<NodeId, Pace> {
+        let live = self.live();
+        let known = self.known.locked();
+        known
+            .peers
+            .iter()
+            .filter(|(node, _)| live.contains(node))
+            .map(|(node, peer)| (*node, peer.pace()))
+            .collect()
+    }
+
     /// Returns the live peers whose disk is nearly full.
     pub(crate) fn low_on_space(&self) -> BTreeSet<NodeId> {
         self.live_and(Peer::is_low_on_space)
@@ -260,8 +279,7 @@ impl Peers {
         self.live_and(Peer::rejects_records)
     }
 
-    /// Returns the live peers that should not lead, because they reported a storage problem or a
-    /// clock that may be wrong.
+    /// Returns the live peers that should not lead.
     pub(crate) fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         self.live_and(Peer::is_unfit_to_lead)
     }
@@ -297,9 +315,8 @@ impl Peers {
         self.sinks.clock_changes.load(Ordering::Relaxed)
     }
 
-    /// Returns whether each live peer supports coalesced heartbeats (one message for all idle Raft
-    /// groups). Omits peers that have not reported this yet.
-    pub(crate) fn coalescing_support(&self) -> BTreeMap<NodeId, bool> {
+    /// Returns which coalesced heartbeats each live peer supports, once it has reported that.
+    pub(crate) fn coalescing_support(&self) -> BTreeMap<NodeId, Coalescing> {
         let known = self.known.locked();
         let support =
             |(node, peer): (&NodeId, &Arc<Peer>)| Some((*node, peer.supports_coalescing()?));

@@ -20,8 +20,10 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
 
 use super::batches::batches;
+use super::contact::{Claim, Verdict};
 use super::demux::Demux;
 use super::heartbeat_tracker::HeartbeatTracker;
+use super::peer::Pace;
 use super::peers::Peers;
 use super::wire::Candidacy;
 use super::{read_log, wire};
@@ -84,13 +86,11 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>>;
     /// The replica's log.
     fn log(&self) -> Arc<Log>;
-    /// Handles an idle leader's request that this replica quiesce, that is, stop its timers.
-    /// Returns `false` if the replica declines.
-    ///
-    /// `term` and `last` are the leader's term and last log index. The leader's node sends these
-    /// requests for all its idle Raft groups in one list. `list` is the id of that list, which
-    /// later heartbeats send in place of the list.
-    fn quiesce_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool;
+    /// Handles this Raft group's part of a coalesced heartbeat. `last` is the index of the last entry,
+    /// if the Raft group is idle.
+    fn follow(&self, claim: Claim, last: Option<LogIndex>) -> Verdict;
+    /// The term in `votes.log`. It is never below that of a vote that this replica has granted.
+    fn saved_term(&self) -> Option<Term>;
 }
 
 /// The operations that the gRPC service needs from the local Raft node.
@@ -131,6 +131,12 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
 
     /// The state of this node's disk.
     fn space(&self) -> DiskSpace;
+
+    /// Whether this node is shutting down.
+    fn is_stopping(&self) -> bool;
+
+    /// How much this node stalls.
+    fn pace(&self) -> Pace;
 }
 
 /// Responds to handshakes, whether or not the broker has joined a cluster.

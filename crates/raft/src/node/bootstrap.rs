@@ -47,6 +47,9 @@ const LEADERLESS_FIRST: Duration = Duration::from_secs(1);
 const LEADERLESS_STEP: Duration = Duration::from_millis(200);
 const LEADERLESS_MAX: Duration = Duration::from_secs(8);
 
+/// For how many times [`FIRST_ELECTION_PAUSE`] an undecided election keeps its recovery slot.
+const SLOT_PAUSES_MAX: u32 = 25;
+
 /// Builds the first entry of every initial voter's log.
 pub(super) fn first_membership(voters: BTreeSet<NodeId>) -> io::Result<NewEntry> {
     let nodes: BTreeMap<NodeId, ()> = voters.iter().map(|node| (*node, ())).collect();
@@ -88,7 +91,26 @@ pub(super) async fn campaign_while_leaderless(replica: Replica) {
     let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
     let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;
     let pauses = iter::successors(Some(first), |pause| Some((*pause * 2).min(LEADERLESS_MAX)));
-    campaign(&replica, pauses, || true).await;
+    let mut leadership = replica.leadership.clone();
+    for pause in pauses {
+        if timeout(pause, leadership.wait_for(|now| now.leader.is_some())).await.is_ok() {
+            return;
+        }
+        // A replica that is covered has a leader, and waits for its turn to catch up.
+        if !replica.is_covered() {
+            campaign_in_slot(&replica).await;
+        }
+    }
+}
+
+async fn campaign_in_slot(replica: &Replica) {
+    let _slot = replica.recovery_slot().await;
+    campaign(replica, iter::once(Duration::ZERO), || !replica.is_covered()).await;
+    for _ in 0..SLOT_PAUSES_MAX {
+        if replica.pre_vote_failed() || replica.wait_for_winner(FIRST_ELECTION_PAUSE).await {
+            return;
+        }
+    }
 }
 
 /// Starts a pre-vote after each pause, if `wants` returns true, until there is a leader.

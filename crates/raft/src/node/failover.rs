@@ -12,6 +12,9 @@ use tracing::info;
 
 use super::{Kind, Shared};
 use crate::link::peer::PeerStatus;
+use crate::replica::Replica;
+use crate::replica::leadership::scatter;
+use crate::replica::recovery_slots::SHARED_SLOTS;
 use crate::store::disk_space::DiskSpace;
 
 /// The delay between the voters' turns to campaign after a leader fails. Taking turns keeps them
@@ -27,23 +30,28 @@ const HAND_OVER_EVERY: Duration = Duration::from_millis(500);
 /// Starts a failover for the affected Raft groups whenever a peer dies.
 pub(super) async fn follow_deaths(shared: Arc<Shared>, mut died: mpsc::UnboundedReceiver<NodeId>) {
     while let Some(dead) = died.recv().await {
-        let groups = take_over(&shared);
+        let groups = take_over(shared.replicas());
         if groups > 0 {
             info!(node = %dead, groups, "peer failed: starting failover");
         }
     }
 }
 
-/// Starts a failover in every Raft group that has no leader, and returns the number of those Raft
-/// groups.
-fn take_over(shared: &Shared) -> usize {
-    let mut leaderless = shared.replicas();
-    leaderless.retain(|replica| replica.misses_leader());
-    let step = TAKE_OVER_STEP + TAKE_OVER_STEP_EACH * leaderless.len() as u32;
-    let step = step.min(TAKE_OVER_STEP_MAX);
-    let taking_over: Vec<_> = leaderless.iter().map(|replica| replica.take_over(step)).collect();
-    tokio::spawn(join_all(taking_over));
-    leaderless.len()
+/// Starts a failover in each of `replicas` that has no leader, and returns their number.
+pub(super) fn take_over(mut replicas: Vec<Arc<Replica>>) -> usize {
+    replicas.retain(|replica| replica.misses_leader());
+    replicas.sort_by_cached_key(|replica| replica.recovery_order());
+    let fail_over = |(place, replica): (usize, &Arc<Replica>)| {
+        let competing = replicas.len().min(place + SHARED_SLOTS) as u32;
+        let step = (TAKE_OVER_STEP + TAKE_OVER_STEP_EACH * competing).min(TAKE_OVER_STEP_MAX);
+        // Shuffle the later voters' queues, or they would reach each Raft group together with the first.
+        let jitter_ms = scatter(replica.group) % (place as u32 + 1).min(1_000);
+        replica.take_over(step + Duration::from_millis(jitter_ms.into()))
+    };
+    if !replicas.is_empty() {
+        tokio::spawn(join_all(replicas.iter().enumerate().map(fail_over)));
+    }
+    replicas.len()
 }
 
 /// When a peer returns, resumes replication to it without a backoff, and retries elections that
@@ -61,7 +69,7 @@ pub(super) async fn follow_returns(shared: Arc<Shared>) {
             join_all(shared.replicas().iter().map(|replica| replica.peer_returned(*node))).await;
         }
         if !back.is_empty() {
-            take_over(&shared);
+            take_over(shared.replicas());
         }
         before = now;
     }

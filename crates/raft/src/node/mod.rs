@@ -4,7 +4,7 @@
 //! task covers all Raft groups, so an idle Raft group needs no timers of its own.
 //!
 //! - [`failover`] reacts to peers that fail or return.
-//! - [`heartbeats`] sends the coalesced heartbeats of quiesced Raft groups.
+//! - [`heartbeats`] sends the coalesced heartbeats, and [`pace`] notices when the node is slow.
 //! - [`maintenance`] and [`compaction`] clean the logs.
 //! - [`disk_monitor`] watches the free space, and [`recovery`] handles corruption and data loss.
 
@@ -17,12 +17,14 @@ mod failover;
 mod heartbeats;
 mod log_creator;
 mod maintenance;
+mod pace;
 pub(crate) mod recovery;
 mod recycling;
 mod replica_locks;
 mod replicas;
 mod services;
 pub(crate) mod settings;
+mod shutdown;
 pub(crate) mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +33,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
-use futures_util::future::{FutureExt, join_all};
+use futures_util::future::FutureExt;
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
 use tidelog_remote::Bucket;
 use tidelog_types::opaque::Opaque;
@@ -39,8 +41,7 @@ use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
-use tracing::warn;
+use tokio::time::Instant;
 
 use self::clock_skew::AgreedClock;
 use self::error::Error;
@@ -55,12 +56,13 @@ use crate::environment::ticker::Ticker;
 use crate::environment::{Environment, executor};
 use crate::link::fence::Fence;
 use crate::link::heartbeat_tracker::HeartbeatTracker;
-use crate::link::peer::Probing;
+use crate::link::peer::{Pace, Probing};
 use crate::link::peers::{Peers, panic_among};
 use crate::link::server::{Introduce, RaftServer};
 use crate::partition::Partition;
 use crate::partition::settings::{Configs, LatestConfigs};
 use crate::replica::Replica;
+use crate::replica::recovery_slots::RecoverySlots;
 use crate::store::disk_space::DiskSpace;
 use crate::throttle::Throttle;
 use crate::throttle::background::BackgroundThrottle;
@@ -88,6 +90,8 @@ struct Shared {
     started: Instant,
     peers: Arc<Peers>,
     heartbeats: Arc<HeartbeatTracker>,
+    recovery_slots: Arc<RecoverySlots>,
+    pace: Mutex<Pace>,
     configs: OnceLock<Arc<dyn Configs>>,
     bucket: OnceLock<Arc<Bucket>>,
     groups: RwLock<BTreeMap<RaftGroupId, Arc<Hosted>>>,
@@ -190,6 +194,8 @@ impl Node {
             recovery: Recovery::default(),
             peers,
             heartbeats: Arc::default(),
+            recovery_slots: Arc::default(),
+            pace: Mutex::default(),
             configs: OnceLock::new(),
             bucket: OnceLock::new(),
             groups: RwLock::new(BTreeMap::new()),
@@ -215,6 +221,7 @@ impl Node {
         tasks.spawn(maintenance::age_cache(Arc::clone(&shared)).boxed());
         tasks.spawn(recycling::delete_when_low(Arc::clone(&shared)).boxed());
         tasks.spawn(heartbeats::send_heartbeats(Arc::clone(&shared)).boxed());
+        tasks.spawn(pace::monitor(Arc::clone(&shared)).boxed());
         tasks.spawn(compaction::compact(Arc::clone(&shared)).boxed());
         tasks.spawn(maintenance::save_votes(Arc::clone(&shared)).boxed());
         tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)).boxed());
@@ -298,57 +305,6 @@ impl Node {
             }
             self.shared.ticker.tick(PANIC_CHECK_INTERVAL).await;
         }
-    }
-
-    /// Transfers all leaderships and stops the replicas, waiting at most `within`. Then stops the
-    /// node's tasks.
-    pub async fn shutdown(&self, within: Duration) {
-        if *self.shared.stopped.borrow() {
-            return;
-        }
-        let replicas = self.close_to_new_replicas();
-        let live = self.live();
-        let orderly = async {
-            join_all(replicas.iter().map(|replica| replica.hand_over(&live))).await;
-            join_all(replicas.iter().map(|replica| replica.stop())).await;
-        };
-        let begun = Instant::now();
-        let is_orderly = timeout(within, orderly).await.is_ok();
-        if is_orderly {
-            recycling::delete_all(&self.shared).await;
-            maintenance::drain_journal(&self.shared, within.saturating_sub(begun.elapsed())).await;
-        }
-        // Write each log's commit index and last synced index, which may be only in memory.
-        self.shared.votes.tick();
-        let logs = self.shared.groups().values().map(|hosted| hosted.log()).collect();
-        self.stop_tasks();
-        if is_orderly {
-            self.record_clean_shutdown(logs).await;
-        } else {
-            warn!("shutdown timed out before all leaderships were transferred");
-            tokio::spawn(join_all(replicas.iter().map(|replica| replica.stop())));
-        }
-    }
-
-    /// Returns the open replicas. A replica that opens after this call is stopped at once.
-    fn close_to_new_replicas(&self) -> Vec<Arc<Replica>> {
-        self.shared.is_closing.store(true, Ordering::SeqCst);
-        self.shared.replicas()
-    }
-
-    fn stop_tasks(&self) {
-        self.shared.stopped.send_replace(true);
-        self.shared.tasks.locked().abort_all();
-        self.shared.peers.close();
-        self.shared.groups.write_locked().clear();
-    }
-
-    /// Stops without notifying the peers, as in a crash.
-    #[doc(hidden)]
-    pub async fn abandon(&self) {
-        let replicas = self.close_to_new_replicas();
-        self.stop_tasks();
-        join_all(replicas.iter().map(|replica| replica.stop())).await;
     }
 
     /// Runs one round of log cleaning now. For tests.

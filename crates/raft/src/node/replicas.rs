@@ -24,6 +24,7 @@ use super::recovery::scrub;
 use super::{Hosted, Kind, Node};
 use crate::config::{TypeConfig, raft_settings};
 use crate::coordinator::Coordinator;
+use crate::link::contact::Contact;
 use crate::link::network::Network;
 use crate::link::peers::CAMPAIGN_TIMEOUT;
 use crate::link::rejections::PreVoteRejections;
@@ -36,6 +37,7 @@ use crate::partition::settings::PartitionConfig;
 use crate::partition::watermarks::track_watermarks;
 use crate::partition::{Partition, QUEUE_REQUESTS_MAX};
 use crate::replica::catch_up_barrier::CatchUpBarrier;
+use crate::replica::liveness::Liveness;
 use crate::replica::transfer::ask_successor;
 use crate::replica::{PeerHandles, Replica};
 use crate::store::applier::{Applier, Machine};
@@ -301,6 +303,7 @@ impl Node {
         }
         let previous = groups.insert(replica.group, Arc::new(hosted));
         drop(groups);
+        self.shared.heartbeats.record_change();
         debug_assert!(previous.is_none(), "the replica of {} is open twice", replica.group);
         match bootstrap {
             Bootstrap::Leads => drop(tokio::spawn(bootstrap::run_first_election(replica.clone()))),
@@ -357,7 +360,14 @@ impl Node {
             let me = shared.config.node;
             let slots = Arc::clone(&shared.proposals);
             let stragglers = Arc::new(Stragglers::new(me, slots, shared.started));
-            let network = Network { group, peers, rejections: Arc::clone(&rejections), stragglers };
+            let contact = Arc::new(Contact::new(shared.config.sleep_after));
+            let network = Network {
+                group,
+                peers,
+                rejections: Arc::clone(&rejections),
+                stragglers,
+                contact: Arc::clone(&contact),
+            };
             let record = shared.votes.get(group).unwrap_or_default();
             let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
             let barrier = CatchUpBarrier::new(record.owed, torn_in);
@@ -374,12 +384,19 @@ impl Node {
                         None => Error::Engine { group, reason: err.to_string() },
                     }
                 })?;
+            let liveness = Liveness::new(
+                contact,
+                Arc::clone(&shared.heartbeats),
+                Arc::clone(&shared.peers),
+                disk_wait,
+            );
             let others = PeerHandles {
-                heartbeats: Arc::clone(&shared.heartbeats),
+                liveness: Arc::new(liveness),
                 peers: Arc::clone(&shared.peers),
                 space: shared.space.subscribe(),
                 rejections,
-                disk_wait,
+                slots: Arc::clone(&shared.recovery_slots),
+                votes: Arc::clone(&shared.votes),
             };
             let replica = Replica::new(raft, log, barrier, progress, others, close);
             if let Some(term) = torn_in {

@@ -1,16 +1,19 @@
 //! The services that a node provides to its gRPC server.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
 use tidelog_log::Log;
 use tidelog_proto::v1;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{RaftGroupId, Timestamp};
 use tonic::Status;
 
 use super::Shared;
 use crate::environment::executor::Executor;
 use crate::link::heartbeat_tracker::HeartbeatTracker;
+use crate::link::peer::Pace;
 use crate::link::peers::Peers;
 use crate::link::server::{Host, RequestHandler};
 use crate::store::disk_space::DiskSpace;
@@ -51,6 +54,14 @@ impl Host for Shared {
 
     fn is_clock_suspect(&self) -> bool {
         self.clocks.is_suspect()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.is_closing.load(Ordering::SeqCst)
+    }
+
+    fn pace(&self) -> Pace {
+        *self.pace.locked()
     }
 
     fn clock(&self) -> Timestamp {

@@ -42,9 +42,8 @@ pub struct NodeConfig {
     /// short, busy brokers lose leadership. If it is too long, failover from a frozen broker is
     /// slow.
     pub probe_missed: Duration,
-    /// How long a Raft group must be idle before it quiesces, that is, stops its heartbeats and
-    /// timers. `None` disables quiescence. With a short time, more writes must first wake their
-    /// Raft group, which takes a round trip. With a long time, idle Raft groups use more CPU.
+    /// How long a Raft group must go without writes to count as idle. `None` also turns off coalesced
+    /// heartbeats for the Raft groups that this node leads.
     pub sleep_after: Option<Duration>,
     /// The interval between checks for segments to delete. A longer interval makes retention less
     /// precise.

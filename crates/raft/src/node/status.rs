@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tidelog_types::NodeId;
+use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::Node;
 use crate::link::peer::PeerStatus;
@@ -34,6 +35,14 @@ pub struct Stats {
     pub compacted_bytes: u64,
     /// The records that compaction has removed.
     pub compacted_records: u64,
+    /// The entries that this node's leaders have proposed.
+    pub proposed_entries: u64,
+    /// The append requests with entries that they have sent.
+    pub entry_requests: u64,
+    /// Those that only advance the commit index, or probe a follower's log.
+    pub commit_requests: u64,
+    /// The heartbeats that they have sent for single Raft groups.
+    pub heartbeat_requests: u64,
 }
 
 impl Node {
@@ -82,11 +91,33 @@ impl Node {
     /// Whether this node is fit to lead partitions. It is not if:
     ///
     /// - its disk is nearly full or hangs;
+    /// - it is far slower than its peers;
     /// - its metadata replica has failed, so it would miss changes to its partitions; or
     /// - its clock may be far ahead, since a leader's timestamps decide when records expire.
     #[must_use]
     pub fn should_lead(&self) -> bool {
-        !self.shared.is_low_on_space() && !self.shared.is_clock_suspect()
+        !self.shared.is_low_on_space()
+            && !self.shared.is_clock_suspect()
+            && !self.shared.pace().is_slow
+    }
+
+    /// Returns the live nodes that are far slower than their peers.
+    #[must_use]
+    pub fn slow(&self) -> BTreeSet<NodeId> {
+        let paces = self.shared.peers.paces().into_iter().chain([(self.id(), self.shared.pace())]);
+        paces.filter(|(_, pace)| pace.is_slow).map(|(node, _)| node).collect()
+    }
+
+    /// Whether a live voter lacks an entry that was committed 10 s ago. Leaders tell all nodes.
+    #[must_use]
+    pub fn is_lagging(&self, group: RaftGroupId, voter: NodeId) -> bool {
+        self.shared.heartbeats.is_lagging(group, voter)
+    }
+
+    /// Whether this node has noticed a restart of `node` after `time`.
+    #[must_use]
+    pub fn has_restarted_since(&self, node: NodeId, time: Instant) -> bool {
+        node != self.id() && self.shared.peers.get(node).restarted() > Some(time)
     }
 
     /// Returns the live nodes whose wall clocks appear to be wrong, because they are far from most
@@ -97,8 +128,8 @@ impl Node {
         self.shared.skewed_clocks()
     }
 
-    /// Returns the nodes that should not lead, because they reported a storage problem or a clock
-    /// that may be wrong. This node may be among them.
+    /// Returns the nodes that should not lead (see [`Node::should_lead`]), and the peers that are
+    /// stopping.
     #[must_use]
     pub fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         let me = (!self.should_lead()).then_some(self.id());
@@ -120,8 +151,13 @@ impl Node {
         let scrubbed = &self.shared.scrubber.counters;
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let groups = self.shared.groups();
-        let quiesced = groups.values().filter(|hosted| !hosted.replica.quiescence.is_awake());
+        let quiesced = groups.values().filter(|hosted| hosted.replica.is_quiesced());
+        let traffic = &self.shared.peers.traffic;
         Stats {
+            proposed_entries: of(&traffic.proposals),
+            entry_requests: of(&traffic.with_entries),
+            commit_requests: of(&traffic.commit_only),
+            heartbeat_requests: of(&traffic.heartbeats),
             scrubbed_bytes: of(&scrubbed.bytes),
             damage_found: of(&scrubbed.found),
             damage_repaired: of(&scrubbed.repaired),

@@ -214,6 +214,12 @@ impl Partition {
         self.replica.linearize().await.map_err(rejected)
     }
 
+    /// Records that a client waits for this partition, so that its election goes before those of
+    /// idle partitions.
+    pub fn expedite(&self) {
+        self.replica.liveness.contact.want();
+    }
+
     /// Advances the log start offset to `to`. Leader only.
     ///
     /// # Errors

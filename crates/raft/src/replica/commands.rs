@@ -56,6 +56,7 @@ pub(crate) async fn propose(
         return Err(CommandError::NotLeader { hint: None });
     }
     replica.wake_leader().await;
+    replica.count_proposal();
     let proposal = Proposal::Command { append_time: clock.now(), body };
     match replica.raft.client_write(proposal).await {
         Ok(written) => Ok(written.data),

@@ -1,8 +1,8 @@
 //! Turns openraft's election timer on and off.
 //!
-//! The timer runs while the replica is awake and may campaign. A quiesced follower gets no
-//! heartbeats, so its timeout has long expired when it wakes. The timer therefore starts only after
-//! a delay, in which the leader's next message, or a failover, resets the timeout.
+//! The timer runs while the replica may campaign and is *awake*: no coalesced heartbeat covers it.
+//! openraft does not see those heartbeats, so its timeout has long expired when they end. The timer
+//! therefore starts only after a delay, in which a leader's message, or a failover, resets the timeout.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -23,6 +23,16 @@ pub(super) struct ElectionTimer {
 struct State {
     activity: Activity,
     may_campaign: bool,
+    pauses: usize,
+}
+
+/// Keeps the timer off until it is dropped.
+pub(super) struct Pause<'a>(&'a ElectionTimer);
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.0.change(|state| state.pauses -= 1);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,20 +44,25 @@ enum Activity {
 
 impl State {
     fn is_on(&self) -> bool {
-        self.may_campaign && self.activity == Activity::Awake
+        self.may_campaign && self.activity == Activity::Awake && self.pauses == 0
     }
 }
 
 impl ElectionTimer {
     /// Wraps the timer of a newly opened replica, which is already on if `may_campaign` is true.
     pub(super) fn new(switch: Switch, may_campaign: bool, wake_delay: Duration) -> Self {
-        let state = Mutex::new(State { activity: Activity::Awake, may_campaign });
+        let state = Mutex::new(State { activity: Activity::Awake, may_campaign, pauses: 0 });
         Self { switch, wake_delay, state }
     }
 
     /// Records whether the replica's log is complete enough to campaign with.
     pub(super) fn set_may_campaign(&self, may_campaign: bool) {
         self.change(|state| state.may_campaign = may_campaign);
+    }
+
+    pub(super) fn pause(&self) -> Pause<'_> {
+        self.change(|state| state.pauses += 1);
+        Pause(self)
     }
 
     /// Records whether the replica is awake. Returns when to call this again to start the timer.

@@ -1,7 +1,7 @@
 //! Fast failover: replaces a failed leader without waiting for an election timeout.
 //!
-//! When the node's probes detect a failure, the live voters take turns, starting with the one after
-//! the old leader in id order. A voter first asks the others in a pre-vote whether they have lost
+//! When the node's probes detect a failure, the live voters take turns, in an order that differs
+//! between Raft groups. A voter first asks the others in a pre-vote whether they have lost
 //! the leader too. If a quorum agrees, it campaigns as in a leadership transfer, which overrides
 //! the old leader's lease. That is safe because no read relies on a lease.
 
@@ -22,8 +22,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
 use super::Replica;
-use super::leadership::Role;
+use super::leadership::{Role, rotate};
 use crate::config::Vote;
+use crate::link::peer::Coalescing;
 use crate::link::peers::Peers;
 use crate::link::wire::{self, Candidacy};
 
@@ -60,8 +61,8 @@ const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) struct Failover {
     pub(super) peers: Arc<Peers>,
     opened: Instant,
-    /// When the last append or regular heartbeat arrived from the leader. The coalesced heartbeats,
-    /// which replace regular ones while a Raft group is idle, are tracked separately.
+    /// When the last append or regular heartbeat arrived from the leader.
+    /// Coalesced heartbeats are tracked separately.
     heard: Mutex<Option<Instant>>,
     election: Mutex<Election>,
     /// The last term in which this replica, as the leader, began a leadership transfer.
@@ -147,7 +148,7 @@ impl Failover {
     }
 
     /// Whether `leader` appears to have failed. `heartbeat` is the time of its last coalesced
-    /// heartbeat, the one message that it sends for all its idle Raft groups.
+    /// heartbeat.
     fn has_lost(&self, leader: NodeId, heartbeat: Option<Instant>) -> bool {
         let heard = self.heard().max(heartbeat);
         let is_silent = heard.unwrap_or(self.opened).elapsed() >= SILENCE_MAX;
@@ -162,8 +163,10 @@ impl Replica {
     /// role, which a restart ends.
     fn lacks_leader(&self, asker: NodeId) -> bool {
         let now = *self.leadership.borrow();
-        let other = now.leader.filter(|leader| *leader != asker && *leader != self.me);
-        let is_lost = |leader| self.failover.has_lost(leader, self.quiescence.followed());
+        let claim = self.liveness.contact.claim(now.term);
+        let leader = claim.as_ref().map(|claim| claim.leader).or(now.leader);
+        let other = leader.filter(|leader| *leader != asker && *leader != self.me);
+        let is_lost = |leader| self.failover.has_lost(leader, claim.map(|claim| claim.time.get()));
         now.role != Role::Leader && other.is_none_or(is_lost)
     }
 
@@ -192,16 +195,27 @@ impl Replica {
     }
 
     /// Returns how many live voters should try to replace the lost leader before this node does, or
-    /// `None` if this node is not a voter. Voters take turns in node id order, starting after the
-    /// lost leader.
+    /// `None` if this node is not a voter.
     fn rank(&self) -> Option<u32> {
         let (gone, live) = (self.leadership.borrow().leader, self.failover.peers.live());
         let voters = Vec::from_iter(self.voters());
         let after = voters.iter().position(|voter| Some(*voter) == gone).map_or(0, |at| at + 1);
         let in_line = voters.iter().cycle().skip(after).take(voters.len());
-        let mut in_line = in_line
-            .filter(|voter| **voter == self.me || (Some(**voter) != gone && live.contains(voter)));
-        in_line.position(|voter| *voter == self.me).map(|rank| rank as u32)
+        let mut in_line =
+            Vec::from_iter(in_line.copied().filter(|voter| {
+                *voter == self.me || (Some(*voter) != gone && live.contains(voter))
+            }));
+        // Older versions take turns in id order, and all voters must agree on the order.
+        if self
+            .failover
+            .peers
+            .coalescing_support()
+            .values()
+            .all(|support| *support == Coalescing::All)
+        {
+            rotate(&mut in_line, self.group);
+        }
+        in_line.iter().position(|voter| *voter == self.me).map(|rank| rank as u32)
     }
 
     /// Tries to replace a lost leader. The voters take turns, so that they don't split the vote:
@@ -247,17 +261,38 @@ impl Replica {
                 return;
             }
             wait = pause;
-            if !self.is_electing() {
+            let _slot = self.recovery_slot().await;
+            if self.misses_leader() && !self.is_electing() {
                 match self.campaign_if_supported().await {
                     // We have started an election. If it fails, each voter retries after a
                     // different delay, so that they don't split the vote.
-                    Ok(true) => wait = WINNER_TIMEOUT + step * rank,
+                    Ok(true) => {
+                        self.wait_for_winner(WINNER_TIMEOUT).await;
+                        wait = step * rank;
+                    }
                     Ok(false) => {}
                     Err(_stopped) => return,
                 }
             }
             pause = (pause * 4).min(BACKOFF_MAX);
         }
+    }
+
+    /// Returns whether this replica serves clients, or follows a working leader, `within` this time.
+    pub(crate) async fn wait_for_winner(&self, within: Duration) -> bool {
+        let mut leadership = self.leadership.clone();
+        let decided = async {
+            loop {
+                let now = *leadership.borrow_and_update();
+                if now.ready
+                    || now.role != Role::Leader && !self.misses_leader()
+                    || leadership.changed().await.is_err()
+                {
+                    return;
+                }
+            }
+        };
+        timeout(within, decided).await.is_ok()
     }
 
     /// Campaigns if a quorum grants the failover pre-vote. Returns whether it was granted.
@@ -340,7 +375,6 @@ impl Replica {
     /// Like [`Self::campaign_now`], but fails if this replica's term and vote have changed from
     /// `vote`.
     async fn campaign_if_vote(&self, vote: Vote) -> Result<(), String> {
-        self.quiescence.wake();
         let voting = self.failover.vote();
         let request = TransferLeaderRequest::new(vote, self.me, None);
         let response = self.raft.handle_transfer_leader(request).await;

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryFutureExt};
+use openraft::EntryPayload;
 use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse};
 use tidelog_log::{Checkpoint, Log};
-use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
+use tidelog_types::{LogIndex, LogPosition, Term};
 use tracing::debug;
 
 use super::Replica;
 use super::leadership::Role;
 use crate::config::{TypeConfig, Vote, log_id};
 use crate::follower_reads::FollowerReads;
+use crate::link::contact::{Claim, Verdict};
 use crate::link::server::RequestHandler;
 use crate::link::wire::Candidacy;
 use crate::store::applier::as_snapshot;
@@ -24,14 +26,17 @@ impl RequestHandler for Replica {
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>> {
-        let (quiescence, failover) = (Arc::clone(&self.quiescence), Arc::clone(&self.failover));
+        let (contact, failover) = (Arc::clone(&self.liveness.contact), Arc::clone(&self.failover));
         // End the stream of append requests when this replica closes. Otherwise it would keep
         // consuming requests that are meant for the replica once it is reopened.
         let mut closing = self.closing.subscribe();
         let closed = Box::pin(async move { drop(closing.wait_for(|closing| *closing).await) });
-        // Any append, even an empty heartbeat, shows that the leader is alive and awake.
-        let input = input.take_until(closed).inspect(move |_| {
-            quiescence.wake();
+        // Any append, even an empty heartbeat, shows that the leader is alive.
+        let input = input.take_until(closed).inspect(move |request| {
+            if request.entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Normal(_)))
+            {
+                contact.touch();
+            }
             failover.record_leader_message();
         });
         self.raft.stream_append(input).boxed()
@@ -44,7 +49,6 @@ impl RequestHandler for Replica {
         if *self.closing.borrow() {
             return Box::pin(std::future::ready(Err("the replica is closing".to_owned())));
         }
-        self.quiescence.wake();
         self.failover.record_leader_message();
         let raft = self.raft.clone();
         Box::pin(async move { raft.append_entries(request).await.map_err(|err| err.to_string()) })
@@ -64,7 +68,6 @@ impl RequestHandler for Replica {
         // If we also consider the leader failed, treat the request as a leadership transfer.
         // openraft then votes right away, even if it heard from that leader recently.
         let overrides_lease = candidacy.overrides_lease || self.supports(&candidacy);
-        self.quiescence.wake();
         let replica = self.clone();
         Box::pin(async move {
             allowed?;
@@ -101,14 +104,9 @@ impl RequestHandler for Replica {
             return Box::pin(std::future::ready(Ok(response)));
         }
         let allowed = self.may_vote_for(candidacy.last);
-        // An idle (quiesced) replica gets no regular heartbeats, so openraft would assume that the
-        // leader is gone and grant the pre-vote. If the leader is in fact healthy, we reject the
-        // pre-vote ourselves. The leader resumes its heartbeats once it sees that the candidate is
-        // no longer idle.
-        let has_leader = self.quiescence.has_leader();
-        if supports || !has_leader {
-            self.quiescence.wake();
-        }
+        // openraft does not see coalesced heartbeats, so it would assume that the leader is gone and
+        // grant the pre-vote.
+        let has_leader = self.is_covered();
         let replica = self.clone();
         Box::pin(async move {
             allowed?;
@@ -125,7 +123,6 @@ impl RequestHandler for Replica {
         request: TransferLeaderRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<(), String>> {
         let (raft, allowed) = (self.raft.clone(), self.may_campaign());
-        self.quiescence.wake();
         Box::pin(async move {
             allowed?;
             let response =
@@ -162,13 +159,16 @@ impl RequestHandler for Replica {
         Arc::clone(&self.log)
     }
 
-    fn quiesce_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool {
-        self.quiescence.follow(leader, term, list, || self.has_all_of(leader, term, last))
+    fn follow(&self, claim: Claim, last: Option<LogIndex>) -> Verdict {
+        self.handle_claim(claim, last)
+    }
+
+    fn saved_term(&self) -> Option<Term> {
+        Some(self.votes.get(self.group)?.vote?.term)
     }
 
     fn install(&self, vote: Vote, start: Checkpoint) -> BoxFuture<'static, Result<Vote, String>> {
         let raft = self.raft.clone();
-        self.quiescence.wake();
         Box::pin(async move {
             let snapshot = as_snapshot(start).map_err(|err| err.to_string())?;
             let snapshot = snapshot.ok_or("the snapshot covers no entries")?;

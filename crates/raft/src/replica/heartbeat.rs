@@ -1,4 +1,4 @@
-//! Sends an active leader's heartbeats.
+//! Sends a leader's own heartbeats, while a member needs more than the coalesced ones.
 //!
 //! An ack of an entry proves all that the response to a heartbeat would. So the leader sends
 //! heartbeats only when a follower has acked nothing for a heartbeat interval. With many active
@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use openraft::{Instant as _, Raft};
+use openraft::Raft;
 use tokio::time::Instant;
 
 use super::leadership::QUORUM_SILENCE_MAX;
@@ -40,19 +40,23 @@ impl HeartbeatTimer {
         Self { interval, after_entry, last_index: None, not_before: None }
     }
 
-    /// Stops the timer, because the replica is not an active leader.
+    /// Stops the timer, because no member needs heartbeats.
     pub(super) const fn stop(&mut self) {
         self.not_before = None;
     }
 
-    /// Sends heartbeats if they are due. Returns when to call this again.
-    pub(super) async fn tick(&mut self, raft: &Raft<TypeConfig, Applier>) -> Instant {
+    /// Sends heartbeats if they are due after `silence` without an ack. Returns when to call this again.
+    pub(super) async fn tick(
+        &mut self,
+        raft: &Raft<TypeConfig, Applier>,
+        silence: Duration,
+    ) -> Instant {
         let now = Instant::now();
-        // A leader that was just elected or woken is already contacting its followers.
+        // A leader that was just elected is already contacting its followers.
         let not_before = *self.not_before.get_or_insert(now + self.interval / 5);
         let last_index = latest(&raft.metrics(), |metrics| metrics.last_log_index);
         let allowed = if last_index == self.last_index { self.interval } else { self.after_entry };
-        let due = not_before.max(now + allowed.saturating_sub(longest_silence(raft)));
+        let due = not_before.max(now + allowed.saturating_sub(silence));
         if due > now {
             return due;
         }
@@ -61,13 +65,4 @@ impl HeartbeatTimer {
         self.last_index = last_index;
         *self.not_before.insert(now + self.interval)
     }
-}
-
-/// The age of the last acked request, for the follower or learner whose last one is oldest.
-fn longest_silence(raft: &Raft<TypeConfig, Applier>) -> Duration {
-    latest(&raft.metrics(), |metrics| {
-        let others = metrics.heartbeat.iter().flatten().filter(|(node, _)| **node != metrics.id);
-        let silences = others.map(|(_, sent)| sent.map_or(Duration::MAX, |sent| sent.elapsed()));
-        silences.max().unwrap_or_default()
-    })
 }

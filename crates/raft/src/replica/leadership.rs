@@ -7,8 +7,10 @@ use std::time::Duration;
 use openraft::async_runtime::watch::{RecvError, WatchReceiver};
 use openraft::errors::Fatal;
 use openraft::type_config::alias::WatchReceiverOf;
-use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
+use openraft::{Raft, RaftMetrics, ServerState};
 use tidelog_log::Log;
+use tidelog_types::partitioner::partition_for_key;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, RaftGroupId, Term, canary};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -16,11 +18,10 @@ use tracing::{error, info};
 
 use super::election_timer::ElectionTimer;
 use super::heartbeat::HeartbeatTimer;
+use super::liveness::{Assessment, Confirmation, Coverage, Liveness};
 use super::metrics::latest;
-use super::quiescence::Quiescence;
 use crate::config::TypeConfig;
 use crate::store::applier::Applier;
-use crate::store::log_store::DiskWait;
 use crate::store::machines::Progress;
 
 /// A replica's current role in its Raft group.
@@ -66,13 +67,6 @@ const READY_CHECK: Duration = Duration::from_millis(10);
 
 type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
 
-/// The state that decides whether a replica's heartbeat and election timers run.
-pub(super) struct Timers {
-    pub(super) quiescence: Arc<Quiescence>,
-    pub(super) election: Arc<ElectionTimer>,
-    pub(super) disk_wait: DiskWait,
-}
-
 /// Publishes leadership changes, and runs the heartbeat and election timers, until openraft
 /// stops. If openraft failed while this replica was the leader, returns the other voters so that
 /// one of them can be asked to take over. The most up-to-date voter comes first.
@@ -81,26 +75,30 @@ pub(super) async fn track_leadership(
     group: RaftGroupId,
     raft: Raft<TypeConfig, Applier>,
     mut progress: watch::Receiver<Progress>,
-    timers: Timers,
+    liveness: Arc<Liveness>,
+    election: Arc<ElectionTimer>,
     sender: watch::Sender<Leadership>,
 ) -> Vec<NodeId> {
-    let Timers { quiescence, election, disk_wait } = timers;
-    let (me, mut server) = (*raft.node_id(), raft.server_metrics());
-    let mut quiescence_changes = quiescence.changes();
+    let mut server = raft.server_metrics();
     let (mut since, mut heartbeats) = (Instant::now(), HeartbeatTimer::new(&raft));
+    let mut membership = None;
     loop {
-        let silence = quorum_silence(&raft, &quiescence);
         let observed = latest(&server, Clone::clone);
-        let now = observe(&observed, &progress, silence, me);
+        let mut now = observe(&observed);
+        let leads = now.role == Role::Leader;
+        let members = &observed.membership_config;
+        liveness.contact.set_leadership(leads.then_some(now.term), |node| {
+            members.membership().get_node(node).is_some()
+        });
+        let Assessment { coverage, quorum_silence, member_silence } = liveness.assess(&raft, now);
+        *liveness.applied.locked() = coverage;
+        let has_quorum = canary!(DeposedLeaderServes) || quorum_silence < QUORUM_SILENCE_MAX;
+        now.ready = leads && progress.borrow().term() == Some(now.term) && has_quorum;
         let before = *sender.borrow();
         debug_assert!(now.term >= before.term, "the term of {group} moved back");
         if now != before {
             sender.send_replace(now);
-            // After a change of term, leader or role, wake the replica if it was idle, so that its
-            // election and heartbeat timers run.
             if (now.term, now.leader, now.role) != (before.term, before.leader, before.role) {
-                quiescence.touch();
-                quiescence.wake();
                 since = Instant::now();
             }
             if now.role == Role::Leader && before.role != Role::Leader {
@@ -109,19 +107,19 @@ pub(super) async fn track_leadership(
                 info!(%group, epoch = now.term.0, "lost leadership");
             }
         }
-        let leads = now.role == Role::Leader;
-        let timer_starts = election.set_awake(quiescence.is_awake());
+        if std::mem::replace(&mut membership, *members.log_id()) != membership || now != before {
+            liveness.tracker.record_change();
+        }
+        let timer_starts = election.set_awake(coverage != Coverage::Following);
         if let Some(log) = log.upgrade() {
             // Consumers and followers read from the leader, so only its writes are worth caching.
             log.expect_readers(leads);
         }
-        let is_active_leader = leads && quiescence.is_awake();
-        let mut next_check = Instant::now() + check_delay(now, silence, since.elapsed());
+        let mut next_check = Instant::now() + check_delay(now, quorum_silence, since.elapsed());
         // While openraft is blocked on the disk, requests for heartbeats would pile up in its queue.
-        if is_active_leader && !disk_wait.is_waiting() {
-            next_check = next_check.min(heartbeats.tick(&raft).await);
-        } else {
-            heartbeats.stop();
+        match member_silence.filter(|_| !liveness.disk_wait.is_waiting()) {
+            Some(silence) => next_check = next_check.min(heartbeats.tick(&raft, silence).await),
+            None => heartbeats.stop(),
         }
         tokio::select! {
             biased;
@@ -129,25 +127,26 @@ pub(super) async fn track_leadership(
             // Watch the applied state, because a new leader can serve clients only after it has
             // applied an entry of its own term.
             changed = progress.changed(), if leads && !now.ready => if changed.is_err() { break },
-            // A leader must check periodically that a quorum still responds, because openraft
-            // doesn't notify us of acks. An idle (quiesced) leader skips this check: its node wakes
-            // it if the followers stop responding to the node's own heartbeats.
-            () = sleep_until(next_check), if is_active_leader => {}
+            () = sleep_until(next_check), if must_poll(coverage, now) => {}
             () = sleep_until(timer_starts.unwrap_or(next_check)), if timer_starts.is_some() => {}
-            // This task holds the sender, so the channel never closes.
-            _ = quiescence_changes.changed() => {}
+            () = liveness.contact.recheck.notified() => {}
         }
     }
     let was_leader = sender.borrow().role == Role::Leader;
     sender.send_modify(|now| *now = Leadership { term: now.term, ..Leadership::default() });
-    // This replica has stopped. Mark it as no longer idle, or the heartbeats that the node
-    // exchanges for its idle Raft groups would keep reporting it as healthy.
-    quiescence.wake();
+    // The node's coalesced heartbeats must stop reporting this replica as healthy.
+    liveness.contact.set_leadership(None, |_| false);
+    *liveness.applied.locked() = Coverage::Unlisted;
+    liveness.tracker.record_change();
     // Wait for openraft to close its metrics channel. Only then can we read why it stopped.
     while server.changed().await.is_ok() {}
     let Some(failure) = failure(&raft) else { return Vec::new() };
     error!(%group, failure, "replica failed and is offline");
-    if was_leader { latest(&raft.metrics(), |metrics| successors(metrics, me)) } else { Vec::new() }
+    if was_leader {
+        latest(&raft.metrics(), |metrics| successors(metrics, group))
+    } else {
+        Vec::new()
+    }
 }
 
 /// Waits until the vote, role, leader or membership differs from `observed`. The metrics also hold
@@ -179,20 +178,33 @@ pub(crate) fn failure(raft: &Raft<TypeConfig, Applier>) -> Option<String> {
     }
 }
 
-/// Returns the voters other than `me`, most up-to-date first, since those can win an election.
-pub(crate) fn successors(metrics: &RaftMetrics<TypeConfig>, me: NodeId) -> Vec<NodeId> {
+/// Returns the other voters, most up-to-date first, since those can win an election.
+pub(crate) fn successors(metrics: &RaftMetrics<TypeConfig>, group: RaftGroupId) -> Vec<NodeId> {
     let matched = |voter: &NodeId| *metrics.replication.as_ref()?.get(voter)?;
     let voters = metrics.membership_config.voter_ids();
-    let mut successors: Vec<NodeId> = voters.filter(|voter| *voter != me).collect();
+    let mut successors: Vec<NodeId> = voters.filter(|voter| *voter != metrics.id).collect();
+    rotate(&mut successors, group);
     successors.sort_by_key(|voter| Reverse(matched(voter)));
     successors
 }
 
-/// How long ago the last request that a quorum has acked was sent.
-fn quorum_silence(raft: &Raft<TypeConfig, Applier>, quiescence: &Quiescence) -> Duration {
-    let acked = latest(&raft.metrics(), |metrics| metrics.last_quorum_acked);
-    let by_heartbeats = quiescence.confirmed().map(|at| at.elapsed());
-    acked.map(|at| at.elapsed()).into_iter().chain(by_heartbeats).min().unwrap_or(Duration::MAX)
+/// Rotates `nodes` in the same way on every broker, but differently for each Raft group, so that the
+/// leaderships of a broker spread over its successors.
+pub(super) fn rotate(nodes: &mut [NodeId], group: RaftGroupId) {
+    nodes.rotate_left(scatter(group) as usize % nodes.len().max(1));
+}
+
+/// A number that is the same on every broker, and unrelated to the Raft group's placement.
+pub(crate) fn scatter(group: RaftGroupId) -> u32 {
+    partition_for_key(&group.to_bytes(), 1 << 30)
+}
+
+/// Whether a leader must check its quorum itself, because openraft does not signal acks. Otherwise
+/// the node signals when the confirmations end or return.
+fn must_poll(coverage: Coverage, now: Leadership) -> bool {
+    let Coverage::Leading { quorum, sends_heartbeats } = coverage else { return false };
+    let expected = if now.ready { Confirmation::Fresh } else { Confirmation::Missing };
+    sends_heartbeats || quorum != expected
 }
 
 /// How soon a leader, which was elected `age` ago, must check again whether it is ready.
@@ -206,12 +218,7 @@ fn check_delay(now: Leadership, silence: Duration, age: Duration) -> Duration {
     }
 }
 
-fn observe(
-    server: &ServerMetrics,
-    progress: &watch::Receiver<Progress>,
-    silence: Duration,
-    me: NodeId,
-) -> Leadership {
+fn observe(server: &ServerMetrics) -> Leadership {
     let term = Term(server.vote.leader_id.term);
     let role = match server.state {
         ServerState::Leader => Role::Leader,
@@ -219,10 +226,5 @@ fn observe(
         ServerState::Learner => Role::Learner,
         ServerState::Follower | ServerState::Shutdown => Role::Follower,
     };
-    let heard = || canary!(DeposedLeaderServes) || silence < QUORUM_SILENCE_MAX;
-    // A leader that is the only voter never receives an ack, but it forms a quorum by itself.
-    let alone = || server.membership_config.voter_ids().eq([me]);
-    let ready =
-        role == Role::Leader && progress.borrow().term() == Some(term) && (heard() || alone());
-    Leadership { term, leader: server.current_leader, role, ready }
+    Leadership { term, leader: server.current_leader, role, ready: false }
 }

@@ -4,7 +4,8 @@
 //!
 //! - [`leadership`] decides when a leader may serve, and [`read_index`] confirms it for a read.
 //! - [`failover`] replaces a failed leader quickly, and [`transfer`] moves leadership on request.
-//! - [`quiescence`] stops the heartbeats and the [`election_timer`] of an idle Raft group.
+//! - [`liveness`] replaces the heartbeats and the [`election_timer`] with the node's own.
+//! - [`recovery_slots`] bounds the work after a broker has stopped or returned.
 //! - [`catch_up_barrier`] and [`torn_tail`] restrict the votes of a replica that lost entries.
 //! - [`reconfigure`] changes the membership.
 //!
@@ -19,10 +20,11 @@ pub(crate) mod handle;
 mod handler;
 mod heartbeat;
 pub(crate) mod leadership;
+pub(crate) mod liveness;
 mod metrics;
-pub(crate) mod quiescence;
 mod read_index;
 pub(crate) mod reconfigure;
+pub(crate) mod recovery_slots;
 pub(crate) mod status;
 pub(crate) mod torn_tail;
 pub(crate) mod transfer;
@@ -30,12 +32,13 @@ mod unsafe_recovery;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::{Raft, RaftMetrics};
-use tidelog_log::Log;
+use tidelog_log::{Log, VotesLog};
 use tidelog_types::opaque::Opaque;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::watch;
@@ -45,30 +48,30 @@ use tracing::debug;
 use self::catch_up_barrier::CatchUpBarrier;
 use self::election_timer::ElectionTimer;
 use self::failover::Failover;
-use self::leadership::{Leadership, Timers, failure, track_leadership};
+use self::leadership::{Leadership, Role, failure, track_leadership};
+use self::liveness::Liveness;
 use self::metrics::latest;
-use self::quiescence::Quiescence;
 use self::read_index::Rounds;
+use self::recovery_slots::RecoverySlots;
 use self::torn_tail::TornTailWait;
 use self::transfer::ask_successor;
 use crate::config::TypeConfig;
 use crate::follower_reads::FollowerReads;
-use crate::link::heartbeat_tracker::HeartbeatTracker;
 use crate::link::peers::Peers;
 use crate::link::rejections::PreVoteRejections;
 use crate::store::applier::Applier;
 use crate::store::completion;
 use crate::store::disk_space::DiskSpace;
-use crate::store::log_store::DiskWait;
 use crate::store::machines::Progress;
 
 /// The handles through which a replica reaches its peers and observes its node.
 pub(crate) struct PeerHandles {
-    pub(crate) heartbeats: Arc<HeartbeatTracker>,
+    pub(crate) liveness: Arc<Liveness>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) space: watch::Receiver<DiskSpace>,
     pub(crate) rejections: Arc<PreVoteRejections>,
-    pub(crate) disk_wait: DiskWait,
+    pub(crate) slots: Arc<RecoverySlots>,
+    pub(crate) votes: Arc<VotesLog>,
 }
 
 /// A running openraft instance and our state around it. Clones refer to the same replica.
@@ -86,8 +89,9 @@ pub(crate) struct Replica {
     barrier: Arc<CatchUpBarrier>,
     torn_tail_wait: Arc<Mutex<Option<TornTailWait>>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// Whether the replica is quiesced (idle, with its heartbeats and timers stopped).
-    pub(crate) quiescence: Arc<Quiescence>,
+    pub(crate) liveness: Arc<Liveness>,
+    slots: Arc<RecoverySlots>,
+    votes: Arc<VotesLog>,
     pub(crate) rejections: Arc<PreVoteRejections>,
     /// The state of the node's disk.
     space: watch::Receiver<DiskSpace>,
@@ -124,7 +128,7 @@ impl Replica {
         others: PeerHandles,
         closing: watch::Sender<bool>,
     ) -> Self {
-        let PeerHandles { heartbeats, peers, space, rejections, disk_wait } = others;
+        let PeerHandles { liveness, peers, space, rejections, slots, votes } = others;
         let (me, group) = (*raft.node_id(), log.group());
         let (sender, leadership) = watch::channel(Leadership::default());
         let is_caught_up = raft.config().enable_elect;
@@ -132,14 +136,15 @@ impl Replica {
         let switch = Box::new(move |on| instance.runtime_config().elect(on));
         let wake_delay = Duration::from_millis(raft.config().election_timeout_min) / 2;
         let election_timer = Arc::new(ElectionTimer::new(switch, is_caught_up, wake_delay));
-        let quiescence = Arc::new(Quiescence::new(heartbeats));
-        let timers = Timers {
-            quiescence: Arc::clone(&quiescence),
-            election: Arc::clone(&election_timer),
-            disk_wait,
-        };
-        let following =
-            track_leadership(Arc::downgrade(&log), group, raft.clone(), progress, timers, sender);
+        let following = track_leadership(
+            Arc::downgrade(&log),
+            group,
+            raft.clone(),
+            progress,
+            Arc::clone(&liveness),
+            Arc::clone(&election_timer),
+            sender,
+        );
         let (failover, closing) = (Arc::new(Failover::new(Arc::clone(&peers))), Arc::new(closing));
         tokio::spawn(async move {
             // If openraft fails while this replica leads, ask another voter to take over. The other
@@ -156,7 +161,9 @@ impl Replica {
             barrier,
             torn_tail_wait: Arc::default(),
             leadership,
-            quiescence,
+            liveness,
+            slots,
+            votes,
             rejections,
             space,
             election_timer,
@@ -185,7 +192,12 @@ impl Replica {
 
     /// When this follower last got a message from its leader, including a coalesced heartbeat.
     pub(crate) fn heard_from_leader(&self) -> Option<Instant> {
-        self.failover.heard().max(self.quiescence.followed())
+        self.failover.heard().max(self.confirmed_claim().map(|claim| claim.time.get()))
+    }
+
+    /// Counts an entry that this leader proposes.
+    pub(crate) fn count_proposal(&self) {
+        self.failover.peers.traffic.proposals.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the voters.
@@ -201,9 +213,10 @@ impl Replica {
     /// Whether the voters other than the `lost` nodes still form a quorum. During a membership
     /// change (joint consensus), that takes a majority of both the old and the new voters.
     pub(crate) fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool {
-        let metrics = self.metrics();
-        let configs = metrics.membership_config.membership().get_joint_config();
-        configs.iter().all(|voters| voters.difference(lost).count() * 2 > voters.len())
+        latest(&self.raft.metrics(), |metrics| {
+            let configs = metrics.membership_config.membership().get_joint_config();
+            configs.iter().all(|voters| voters.difference(lost).count() * 2 > voters.len())
+        })
     }
 
     /// Whether this replica is a ready leader, and the voters that are up and not `unable` to store
@@ -216,6 +229,9 @@ impl Replica {
 
     /// Resets the replication backoff for `node`, which is reachable again.
     pub(crate) fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()> {
+        if self.leadership.borrow().role != Role::Leader || self.liveness.contact.is_paused(node) {
+            return Box::pin(std::future::ready(()));
+        }
         let raft = self.raft.clone();
         Box::pin(async move {
             // This fails only if openraft has stopped.
@@ -234,16 +250,21 @@ impl Replica {
                 .raft
                 .with_state_machine(|applier| Box::pin(std::future::ready(applier.purge_due())))
                 .await;
-            if matches!(due, Ok(true))
-                && let Err(err) = replica.raft.trigger().snapshot().await
-            {
+            if !matches!(due, Ok(true)) {
+                return;
+            }
+            if let Err(err) = replica.raft.trigger().snapshot().await {
                 debug!(group = %replica.group, %err, "cannot delete old log segments");
             }
+            // openraft keeps the entries that a paused replication stream is about to send.
+            replica.liveness.contact.touch();
         })
     }
 
     /// Stops openraft and waits for the log's last flush.
     pub(crate) fn stop(&self) -> BoxFuture<'static, ()> {
+        // Release the paused replication streams.
+        self.liveness.contact.touch();
         let raft = self.raft.clone();
         let log = Arc::clone(&self.log);
         let (group, closing) = (self.group, Arc::clone(&self.closing));

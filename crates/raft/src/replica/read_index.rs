@@ -11,15 +11,18 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::raft::linearizable_read::LinearizerOption;
-use tidelog_proto::v1::AppendRequest;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_types::{NodeId, Term};
+use tidelog_proto::v1::{AppendRequest, Beat, SleepingGroup};
+use tidelog_types::{NodeId, Term, canary};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use super::leadership::Leadership;
 use super::{Rejected, Replica};
 use crate::config::Vote;
+use crate::link::peer::Coalescing;
+use crate::link::server::RequestHandler;
 use crate::link::wire;
 
 /// How long a voter may take to confirm that this replica is still the leader, including the time
@@ -73,6 +76,9 @@ impl Replica {
     /// apply its commit index.
     pub(crate) async fn linearize(&self) -> Result<(), Rejected> {
         use openraft::errors::{LinearizableReadError, RaftError};
+        if self.confirms_by_term().await {
+            return Ok(());
+        }
         self.wake_leader().await;
         if !self.is_confirmed().await.map_err(Rejected::Other)? {
             let leader = self.leadership.borrow().leader;
@@ -87,6 +93,31 @@ impl Replica {
             Err(RaftError::APIError(_)) => Err(Rejected::NotLeader(None)),
             Err(err) => Err(Rejected::Other(err.to_string())),
         }
+    }
+
+    /// Confirms a read without openraft, if this leader has applied its whole log.
+    ///
+    /// A voter saves a term before it grants a vote in it. So if a quorum still has this leader's term
+    /// after the call began, no later leader had been elected, and the log has every committed entry.
+    async fn confirms_by_term(&self) -> bool {
+        let Leadership { term, ready, .. } = *self.leadership.borrow();
+        ready
+            && !self.failover.has_resigned(term)
+            && self.applied_end(term).is_some()
+            && self.saved_term() == Some(term)
+            && (canary!(ReadTrustsHeartbeats)
+                || self.quorum_agrees(|voter| self.has_term(voter, term)).await)
+    }
+
+    /// Returns `voter` if it is in `term`. The link batches the requests of all Raft groups.
+    async fn has_term(&self, voter: NodeId, term: Term) -> Option<NodeId> {
+        let peer = self.failover.peers.get(voter);
+        peer.supports_coalescing().filter(|support| *support == Coalescing::All)?;
+        let listed =
+            SleepingGroup { group: self.group.to_bytes().to_vec().into(), term: term.0, last: 0 };
+        let beat = Beat { groups: vec![listed], confirms_read: true, ..Beat::default() };
+        let response = peer.call(Vec::new(), RequestBody::Beat(beat), TIMEOUT).await?;
+        matches!(response, ResponseBody::Beat(reply) if reply.holds).then_some(voter)
     }
 
     /// Whether a quorum confirms, at some time after this call began, that this replica is still

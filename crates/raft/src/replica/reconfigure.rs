@@ -103,6 +103,7 @@ impl Replica {
         term: Term,
         target: &Target,
     ) -> Result<MemberStep, MemberError> {
+        self.wake_leader().await;
         self.linearize().await.map_err(rejected)?;
         let now = *self.leadership.borrow();
         if now.role != Role::Leader || now.term != term {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::errors::Fatal;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, NodeId};
 
 use super::Replica;
 use super::leadership::Leadership;
+use super::liveness::others;
 use super::torn_tail::TornTailWait;
 use crate::config::{LogId, position};
 
@@ -55,9 +55,9 @@ impl Replica {
         let at = |id: &Option<LogId>| id.as_ref().map(position);
         let members = metrics.membership_config.membership().clone();
         let matched = metrics.replication.iter().flatten();
-        let heard = metrics.heartbeat.iter().flatten();
-        let silent = heard.filter_map(|(node, at)| at.map(|at| (*node, at.elapsed())));
-        let silent = self.quiescence.silent().unwrap_or_else(|| silent.collect());
+        let silent = others(&metrics)
+            .filter_map(|node| Some((node, self.liveness.silence(&metrics, node)?)))
+            .collect();
         RaftStatus {
             leadership: *self.leadership.borrow(),
             last: self.log.log_tail().last,

@@ -13,6 +13,7 @@ use tracing::debug;
 use super::leadership::{Role, successors};
 use super::{Rejected, Replica};
 use crate::config::TypeConfig;
+use crate::link::contact::Standing;
 use crate::link::peers::Peers;
 use crate::store::disk_space::DiskSpace;
 
@@ -43,6 +44,7 @@ impl Replica {
     /// openraft rejects writes as soon as a transfer begins. So we begin only if the target is
     /// alive and has every entry that the log had at the time of the call.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Rejected> {
+        let _slot = self.recovery_slot().await;
         let before = *self.leadership.borrow();
         if before.role != Role::Leader {
             return Err(Rejected::NotLeader(before.leader));
@@ -69,7 +71,6 @@ impl Replica {
                 to.broker
             )));
         }
-        self.wake_leader().await;
         self.caught_up(to, status.last.map(|last| last.index)).await?;
         let now = *self.leadership.borrow();
         if now.term != before.term {
@@ -78,6 +79,7 @@ impl Replica {
         let stopped = |err: Fatal<TypeConfig>| Rejected::Other(err.to_string());
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
         self.failover.resign(before.term);
+        self.liveness.tracker.record_change();
         if self.led_by_another(before.term).await {
             return Ok(());
         }
@@ -106,10 +108,18 @@ impl Replica {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         loop {
             let matched = self.status().matched.get(&follower).copied().flatten();
-            if matched >= last {
+            let is_running = self.is_running(follower);
+            if matched >= last && is_running {
                 return Ok(());
             }
+            // Resume replication, in case it is paused.
+            self.liveness.contact.touch();
             if Instant::now() >= deadline {
+                if matched >= last {
+                    return Err(Rejected::Other(format!(
+                        "cannot transfer leadership: the replica on node {follower} is not running"
+                    )));
+                }
                 let missing = |last: LogIndex| last.0 - matched.map_or(0, |matched| matched.0);
                 return Err(Rejected::Other(format!(
                     "cannot transfer leadership: node {follower} is {} entries behind",
@@ -118,6 +128,11 @@ impl Replica {
             }
             sleep(MATCHED_CHECK).await;
         }
+    }
+
+    /// A broker that has restarted is alive before it has opened this replica.
+    fn is_running(&self, member: NodeId) -> bool {
+        self.liveness.contact.member(member).standing != Standing::Absent
     }
 
     async fn led_by_another(&self, term: Term) -> bool {
@@ -129,8 +144,7 @@ impl Replica {
     /// If this replica is the leader, transfers leadership to the most up-to-date voter in `live`.
     pub(crate) fn hand_over<'a>(&'a self, live: &'a BTreeSet<NodeId>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let status = self.status();
-            if status.leadership.role != Role::Leader || !status.leadership.ready {
+            if !self.leadership.borrow().ready {
                 return;
             }
             let target = self.successors().into_iter().find(|voter| live.contains(voter));
@@ -147,8 +161,11 @@ impl Replica {
             return Vec::new();
         }
         let (peers, voters) = (&self.failover.peers, Vec::from_iter(self.voters()));
-        let mut successors = successors(&self.metrics(), self.me);
+        let mut successors = successors(&self.metrics(), self.group);
         successors.retain(|successor| peers.reachability.reaches_quorum(*successor, &voters));
+        let unfit = peers.unfit_to_lead();
+        successors
+            .sort_by_key(|successor| (!self.is_running(*successor), unfit.contains(successor)));
         successors
     }
 }

@@ -124,6 +124,15 @@ impl Applier {
         [&membership[..], &self.machine.encode()[..]].concat().into()
     }
 
+    /// The checkpoint for a segment that would start after the last applied entry.
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        Checkpoint {
+            index: self.frontier.next_index(),
+            frontier: self.frontier,
+            machine: self.encode(),
+        }
+    }
+
     fn apply_entry(&mut self, entry: &Entry) -> io::Result<Outcome> {
         let at = entry.position();
         if self.log.needs_checkpoint_at(at.index) {

@@ -72,7 +72,7 @@ messages! {
     ListTopicsResponse, TopicListing, IntroduceRequest, IntroduceResponse, RaftVote, RaftLogId,
     CommandRequest, CommandResponse,
     RaftEntry, RaftPart, ExchangeRequest, StreamHello, ExchangeResponse, RaftRequest, AppendRequest,
-    VoteRequest, TransferRequest, EndStream, Probe, Reachability, ProbeReply, Beat, SleepingGroup, BeatReply, Campaign, RaftResponse,
+    VoteRequest, TransferRequest, EndStream, Probe, Reachability, ProbeReply, Beat, SleepingGroup, LaggingVoter, BeatReply, Campaign, RaftResponse,
     AppendSuccess, VoteReply, TransferReply, InstallSnapshotRequest, SnapshotHeader,
     InstallSnapshotResponse, ReadLogRequest, ReadLogResponse, ReadLogHeader, SurveyRequest,
     SurveyResponse, GroupStanding, UnsafeRecoverRequest, UnsafeRecoverResponse, RecoveredGroup,

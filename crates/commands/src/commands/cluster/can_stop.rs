@@ -34,6 +34,9 @@ pub(crate) struct CanStopArgs {
     /// Keep checking for up to this long, until the broker can be stopped
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
+    /// If the broker can be stopped, refuse all others until it has restarted, for up to a minute
+    #[arg(long, conflicts_with = "rack")]
+    reserve: bool,
 }
 
 /// The result of the check.
@@ -92,11 +95,15 @@ async fn poll(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure>
         }
     };
     let admin = client.admin();
+    let broker = BrokerId(args.broker.unwrap_or_default());
     let mut reason = String::new();
     loop {
         let response = match &args.rack {
             Some(rack) => admin.can_stop_rack(rack).await,
-            None => admin.can_stop(BrokerId(args.broker.unwrap_or_default())).await,
+            None => match admin.can_stop(broker).await {
+                Ok(check) if check.can_stop && args.reserve => admin.reserve_stop(broker).await,
+                check => check,
+            },
         };
         let timed_out = Instant::now() + POLL_INTERVAL >= deadline;
         match response {

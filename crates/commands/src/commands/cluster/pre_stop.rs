@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use tidelog_client::admin::{Admin, HealthStatus};
+use tidelog_client::admin::{Admin, CanStop, HealthStatus};
 use tidelog_types::{BrokerId, ErrorCode};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
@@ -122,7 +122,13 @@ async fn check_member(admin: &Admin, broker: BrokerId) -> Result<Verdict, Failur
     if admin.cluster().await?.brokers.iter().all(|known| known.id != broker) {
         return Ok(Verdict::Stop(format!("broker {broker} is not a member of the cluster")));
     }
-    let check = admin.can_stop(broker).await?;
+    match judge(admin, broker, admin.can_stop(broker).await?).await? {
+        Verdict::Stop(_) => judge(admin, broker, admin.reserve_stop(broker).await?).await,
+        verdict => Ok(verdict),
+    }
+}
+
+async fn judge(admin: &Admin, broker: BrokerId, check: CanStop) -> Result<Verdict, Failure> {
     if check.can_stop {
         return Ok(Verdict::Stop(check.summary));
     }

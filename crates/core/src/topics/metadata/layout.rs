@@ -79,7 +79,7 @@ pub struct PartitionLayout {
     /// The brokers that are assigned a replica, starting with the preferred leader. They are
     /// followed by any Raft voters that a reassignment is removing.
     pub replicas: Vec<BrokerId>,
-    /// The live voters, which correspond to Kafka's in-sync replicas.
+    /// The live voters that do not lag, which correspond to Kafka's in-sync replicas.
     pub live_voters: Vec<BrokerId>,
     /// The replicas on brokers that are down.
     pub offline: Vec<BrokerId>,
@@ -172,7 +172,14 @@ impl Session {
                     self.authorize(Operation::Describe, Resource::Topic(name))?;
                 }
                 let missing = || refreshed.clone().err().unwrap_or_else(|| not_found(wanted));
-                Ok(self.layout(&cluster, &machine, &live, found.ok_or_else(missing)?))
+                let layout = self.layout(&cluster, &machine, &live, found.ok_or_else(missing)?);
+                for (number, _) in (0..)
+                    .zip(&layout.partitions)
+                    .filter(|(_, partition)| partition.leader.is_none())
+                {
+                    cluster.hosted.expedite(RaftGroupId::new(layout.id, PartitionId(number)));
+                }
+                Ok(layout)
             };
             Ok(topics.iter().map(describe).collect())
         }
@@ -192,11 +199,16 @@ impl Session {
             live.contains(id) && address.is_some()
         };
         let describe = |(number, partition): (u32, &Partition)| {
-            let leader = cluster.leader_of(RaftGroupId::new(topic.id, PartitionId(number)));
+            let group = RaftGroupId::new(topic.id, PartitionId(number));
+            let leader = cluster.leader_of(group);
             let voters = || partition.voters.iter().map(|node| node.broker);
             let mut replicas = partition.replicas.clone();
             replicas.extend(voters().filter(|id| !partition.replicas.contains(id)));
-            let current = || partition.voters.iter().filter(|node| !machine.has_removed(**node));
+            let current = || {
+                partition.voters.iter().filter(|node| {
+                    !machine.has_removed(**node) && !cluster.node.is_lagging(group, **node)
+                })
+            };
             let is_live_voter =
                 |id: &BrokerId| live.contains(id) && current().any(|node| node.broker == *id);
             PartitionLayout {

@@ -26,6 +26,7 @@ pub(super) async fn propose(
     term: Term,
 ) -> BoxFuture<'static, Settlement> {
     replica.wake_leader().await;
+    replica.count_proposal();
     let (responder, outcome) = ProgressResponder::complete_only();
     let write = replica.raft.write(proposal).with_leader(LeaderId::new(term.0));
     match write.responder(responder).await {

@@ -1,0 +1,75 @@
+//! Visits all replicas: builds the lists of the coalesced heartbeats, and starts the timers of the
+//! replicas that those no longer cover.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tidelog_types::{LogIndex, NodeId, Term};
+
+use super::Support;
+use crate::link::contact::Standing;
+use crate::link::heartbeat_tracker::Lagging;
+use crate::link::peer::Coalescing;
+use crate::node::{Shared, failover};
+use crate::replica::Replica;
+use crate::replica::liveness::leader::Listing;
+
+/// A Raft group in the list for one peer.
+pub(super) struct Listed {
+    pub(super) replica: Arc<Replica>,
+    pub(super) term: Term,
+    pub(super) last: Option<LogIndex>,
+}
+
+#[derive(Default)]
+pub(super) struct Scan {
+    pub(super) lists: BTreeMap<NodeId, Vec<Listed>>,
+    pub(super) lagging: Lagging,
+}
+
+impl Scan {
+    /// Does not yield, because on a busy node each yield would delay the heartbeats.
+    pub(super) fn run(shared: &Shared, support: &Support) -> Self {
+        let mut scan = Self::default();
+        let mut unlisted = Vec::new();
+        for replica in shared.replicas() {
+            if let Some(listing) = replica.listing() {
+                scan.add(shared, support, &replica, listing);
+            }
+            if replica.check_timers() {
+                unlisted.push(replica);
+            }
+        }
+        failover::take_over(unlisted);
+        shared.heartbeats.set_own_lagging(scan.lagging.clone());
+        scan
+    }
+
+    fn add(
+        &mut self,
+        shared: &Shared,
+        support: &Support,
+        replica: &Arc<Replica>,
+        listing: Listing,
+    ) {
+        let Listing { term, is_working, last, others, lagging } = listing;
+        let live = lagging.into_iter().filter(|voter| support.contains_key(voter));
+        self.lagging.extend(live.map(|voter| (replica.group, voter)));
+        let may_list = is_working && shared.config.sleep_after.is_some();
+        for node in others {
+            match (support.get(&node), last) {
+                (Some(Coalescing::All), _) | (Some(Coalescing::Idle), Some(_)) if may_list => {
+                    self.lists.entry(node).or_default().push(Listed {
+                        replica: Arc::clone(replica),
+                        term,
+                        last,
+                    });
+                }
+                (Some(_), _) => replica.set_standing(term, node, Standing::Uncovered),
+                // The peer has just connected, and is about to report its version.
+                (None, _) if shared.peers.is_live(node) => {}
+                (None, _) => replica.set_standing(term, node, Standing::Absent),
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Keeps Raft groups alive at a cost per pair of nodes, instead of per Raft group.
+//!
+//! Each node sends each peer one *coalesced heartbeat*, which lists the Raft groups that it leads
+//! there, busy or idle. Writes don't change that list.
+//!
+//! - A [`follower`] stops its election timer while its leader lists the Raft group. It *confirms* the
+//!   leader, or responds that it is behind or not running.
+//! - A [`leader`] sends heartbeats of its own only to members that are behind or not covered, and
+//!   serves clients while a quorum confirms it. A stuck leader leaves the list, and is replaced.
+//! - A Raft group without writes and without timers is *quiesced*.
+//!
+//! A confirmation is not an ack. It never reaches openraft, which alone decides votes, appends and
+//! commits, and no read relies on it. A wrong one can only delay an election. So openraft's
+//! [`lease`] expires between writes, and the next write renews it.
+
+mod follower;
+mod lag;
+pub(crate) mod leader;
+mod lease;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use openraft::{Instant as _, Raft, RaftMetrics};
+use tidelog_types::NodeId;
+use tidelog_types::sync::MutexExt;
+
+use self::lag::CommitTimes;
+use self::lease::Lease;
+use super::Replica;
+use super::leadership::{Leadership, QUORUM_SILENCE_MAX, Role};
+use super::metrics::latest;
+use crate::config::TypeConfig;
+use crate::link::contact::{Contact, Standing};
+use crate::link::heartbeat_tracker::HeartbeatTracker;
+use crate::link::peers::Peers;
+use crate::store::applier::Applier;
+use crate::store::log_store::DiskWait;
+
+/// The age at which a confirmation is late. It leaves the node more than a heartbeat interval to
+/// start the leader's timer before [`QUORUM_SILENCE_MAX`].
+pub(crate) const LATE_AFTER: Duration = Duration::from_millis(1_250);
+
+/// The state that decides which of a replica's timers run.
+pub(crate) struct Liveness {
+    pub(crate) contact: Arc<Contact>,
+    pub(super) tracker: Arc<HeartbeatTracker>,
+    pub(super) disk_wait: DiskWait,
+    peers: Arc<Peers>,
+    /// What the timers were last set for.
+    pub(super) applied: Mutex<Coverage>,
+    lease: Lease,
+    commits: Mutex<CommitTimes>,
+}
+
+/// How far coalesced heartbeats replace a replica's own timers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Coverage {
+    /// The replica does not lead, and no leader lists it.
+    #[default]
+    Unlisted,
+    Following,
+    Leading {
+        quorum: Confirmation,
+        sends_heartbeats: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Confirmation {
+    Fresh,
+    Late,
+    Missing,
+}
+
+pub(super) struct Assessment {
+    pub(super) coverage: Coverage,
+    /// The age of the last request that a quorum has acked or confirmed.
+    pub(super) quorum_silence: Duration,
+    /// The longest time without an ack among the members that need heartbeats.
+    pub(super) member_silence: Option<Duration>,
+}
+
+impl Liveness {
+    pub(crate) fn new(
+        contact: Arc<Contact>,
+        tracker: Arc<HeartbeatTracker>,
+        peers: Arc<Peers>,
+        disk_wait: DiskWait,
+    ) -> Self {
+        let (applied, lease, commits) = Default::default();
+        Self { contact, tracker, disk_wait, peers, applied, lease, commits }
+    }
+
+    pub(super) fn assess(&self, raft: &Raft<TypeConfig, Applier>, now: Leadership) -> Assessment {
+        if now.role == Role::Leader {
+            return latest(&raft.metrics(), |metrics| self.assess_leader(metrics));
+        }
+        let claim = self.contact.claim(now.term);
+        let is_listed =
+            claim.is_some_and(|claim| claim.time.get().elapsed() < election_timeout(raft));
+        let coverage = if is_listed { Coverage::Following } else { Coverage::Unlisted };
+        Assessment { coverage, quorum_silence: Duration::MAX, member_silence: None }
+    }
+
+    fn assess_leader(&self, metrics: &RaftMetrics<TypeConfig>) -> Assessment {
+        let configs = metrics.membership_config.membership().get_joint_config();
+        let confirmed = configs
+            .iter()
+            .map(|voters| self.majority_silence(voters, metrics.id))
+            .max()
+            .unwrap_or(Duration::MAX);
+        let quorum = if confirmed < LATE_AFTER {
+            Confirmation::Fresh
+        } else if confirmed < QUORUM_SILENCE_MAX {
+            Confirmation::Late
+        } else {
+            Confirmation::Missing
+        };
+        let silences = others(metrics).map(|node| (node, ack_age(metrics, node)));
+        let member_silence = silences
+            .filter(|(node, silence)| self.needs_heartbeats(*node, *silence))
+            .map(|(_, silence)| silence)
+            .max();
+        Assessment {
+            coverage: Coverage::Leading { quorum, sends_heartbeats: member_silence.is_some() },
+            quorum_silence: confirmed.min(quorum_ack_age(metrics)),
+            member_silence,
+        }
+    }
+
+    /// The age of the last coalesced heartbeat that a majority of `voters` has confirmed.
+    fn majority_silence(&self, voters: &BTreeSet<NodeId>, me: NodeId) -> Duration {
+        let age = |voter: &NodeId| {
+            if *voter == me { Duration::ZERO } else { self.confirmation_age(*voter) }
+        };
+        let mut ages = Vec::from_iter(voters.iter().map(age));
+        ages.sort_unstable();
+        ages.get(voters.len() / 2).copied().unwrap_or(Duration::MAX)
+    }
+
+    fn confirmation_age(&self, node: NodeId) -> Duration {
+        self.contact.member(node).confirmed.map_or(Duration::MAX, |time| time.get().elapsed())
+    }
+
+    /// The time since a member last acked or confirmed anything, if it ever did.
+    pub(super) fn silence(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+        node: NodeId,
+    ) -> Option<Duration> {
+        Some(ack_age(metrics, node).min(self.confirmation_age(node)))
+            .filter(|age| *age < Duration::MAX)
+    }
+
+    fn needs_heartbeats(&self, node: NodeId, ack_age: Duration) -> bool {
+        let member = self.contact.member(node);
+        match member.standing {
+            Standing::Uncovered | Standing::CatchingUp => self.peers.is_live(node),
+            Standing::Absent | Standing::Queued => false,
+            Standing::Current => member.failed.is_some_and(|failed| ack_age > failed.elapsed()),
+        }
+    }
+}
+
+impl Replica {
+    pub(super) fn coverage(&self) -> Coverage {
+        let now = *self.leadership.borrow();
+        self.liveness.assess(&self.raft, now).coverage
+    }
+
+    /// Starts or stops the replica's timers as needed. Returns whether its leader has just stopped
+    /// listing it.
+    pub(crate) fn check_timers(&self) -> bool {
+        let now = self.coverage();
+        let before = *self.liveness.applied.locked();
+        if now != before {
+            self.liveness.contact.recheck.notify_one();
+        }
+        (before, now) == (Coverage::Following, Coverage::Unlisted)
+    }
+
+    /// Whether coalesced heartbeats show that the Raft group has a working leader.
+    pub(crate) fn is_covered(&self) -> bool {
+        !matches!(
+            self.coverage(),
+            Coverage::Unlisted | Coverage::Leading { quorum: Confirmation::Missing, .. }
+        )
+    }
+
+    pub(crate) fn is_quiesced(&self) -> bool {
+        let coverage = *self.liveness.applied.locked();
+        let is_quiet = match coverage {
+            Coverage::Unlisted => false,
+            Coverage::Following => self.confirmed_claim().is_some(),
+            Coverage::Leading { quorum, sends_heartbeats } => {
+                quorum == Confirmation::Fresh && !sends_heartbeats
+            }
+        };
+        is_quiet && self.liveness.contact.is_idle()
+    }
+}
+
+/// The other voters and learners.
+pub(super) fn others(metrics: &RaftMetrics<TypeConfig>) -> impl Iterator<Item = NodeId> {
+    let members = metrics.membership_config.membership().nodes();
+    members.map(|(node, ())| *node).filter(|node| *node != metrics.id)
+}
+
+/// The age of the last request that `node` has acked.
+fn ack_age(metrics: &RaftMetrics<TypeConfig>, node: NodeId) -> Duration {
+    let sent = metrics.heartbeat.as_ref().and_then(|times| *times.get(&node)?);
+    sent.map_or(Duration::MAX, |sent| sent.elapsed())
+}
+
+fn quorum_ack_age(metrics: &RaftMetrics<TypeConfig>) -> Duration {
+    metrics.last_quorum_acked.map_or(Duration::MAX, |sent| sent.elapsed())
+}
+
+fn election_timeout(raft: &Raft<TypeConfig, Applier>) -> Duration {
+    Duration::from_millis(raft.config().election_timeout_min)
+}

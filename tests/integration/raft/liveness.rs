@@ -1,0 +1,170 @@
+//! Coalesced heartbeats replace those of each Raft group, without hiding a failure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tidelog_raft::{Bootstrap, PartitionConfig};
+use tidelog_types::{LogIndex, NodeId, Offset, PartitionId, RaftGroupId, TopicId};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::{Cluster, TIMEOUT, until};
+use crate::quiescence::{LONG, sleeps, terms};
+
+/// More Raft groups than a node has recovery slots.
+const MANY: u32 = 150;
+
+/// Returns a quiesced cluster with one record, its leader and its followers.
+async fn settled() -> (Cluster, NodeId, Vec<NodeId>) {
+    let cluster = Cluster::quiescing(3).await;
+    cluster.produce(0, &["record 0".to_owned()]).await;
+    sleeps(&cluster).await;
+    let leader = cluster.leader().await;
+    let followers = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+    (cluster, leader, followers)
+}
+
+fn heartbeats(cluster: &Cluster, leader: NodeId) -> u64 {
+    cluster.running[&leader].node.stats().heartbeat_requests
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_active_leader_needs_no_heartbeats_of_its_own() {
+    let mut cluster = Cluster::reserved(3).await;
+    cluster.sleep_after = Some(Duration::from_secs(3_600));
+    cluster.start_all().await;
+    cluster.produce(0, &["record 0".to_owned()]).await;
+    let leader = cluster.leader().await;
+    sleep(LONG).await;
+    let before = (heartbeats(&cluster, leader), terms(&cluster));
+    sleep(LONG).await;
+    assert_eq!((heartbeats(&cluster, leader), terms(&cluster)), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_a_read_nor_a_starting_follower_wakes_a_current_partition() {
+    let (mut cluster, leader, followers) = settled().await;
+    sleep(LONG).await;
+    let before = heartbeats(&cluster, leader);
+    cluster.kill(followers[0]).await;
+    cluster.partition(leader).linearize().await.unwrap();
+    cluster.restart(followers[0]).await;
+    sleeps(&cluster).await;
+    assert_eq!(heartbeats(&cluster, leader), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_was_just_cut_off_confirms_no_read() {
+    let (cluster, leader, _) = settled().await;
+    cluster.silence(leader);
+    timeout(TIMEOUT, cluster.partition(leader).linearize()).await.unwrap().unwrap_err();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn late_confirmations_stop_a_leader_from_serving_but_start_no_heartbeats() {
+    let (cluster, leader, _) = settled().await;
+    let before = heartbeats(&cluster, leader);
+    cluster.silence(leader);
+    until("the leader stops serving", || !cluster.partition(leader).leadership().borrow().ready)
+        .await;
+    assert_eq!(heartbeats(&cluster, leader), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn live_nodes_without_their_replicas_do_not_confirm_a_leader() {
+    let (cluster, leader, followers) = settled().await;
+    let partition = cluster.partition(leader);
+    for follower in followers {
+        cluster.running[&follower]
+            .node
+            .delete_replica(partition.group(), LogIndex::ZERO)
+            .await
+            .unwrap();
+    }
+    until("the leader stops serving", || !partition.leadership().borrow().ready).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_has_stopped_on_a_live_node_is_replaced() {
+    let (mut cluster, leader, _) = settled().await;
+    cluster.delete_replica(leader).await;
+    assert_eq!(cluster.produce(1, &["record 1".to_owned()]).await, Offset(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_leader_refills_a_follower_that_lost_acked_entries() {
+    let (mut cluster, _, followers) = settled().await;
+    cluster.delete_replica(followers[0]).await;
+    cluster.take_up(followers[0], Bootstrap::Over).await;
+    assert_eq!(cluster.read(followers[0], Offset(1)).await, ["record 0"]);
+    sleeps(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_node_knows_of_a_follower_that_lacks_one_old_entry() {
+    let (cluster, leader, followers) = settled().await;
+    let group = cluster.partition(leader).group();
+    let reports =
+        |voter| cluster.running.values().filter(|one| one.node.is_lagging(group, voter)).count();
+    cluster.valve(followers[0]).hold();
+    cluster.produce(1, &["record 1".to_owned()]).await;
+    until("all nodes report the lag", || reports(followers[0]) == 3).await;
+    assert_eq!(reports(followers[1]), 0);
+    cluster.valve(followers[0]).release();
+    until("no node reports it", || reports(followers[0]) == 0).await;
+}
+
+fn many() -> impl Iterator<Item = RaftGroupId> {
+    (0..MANY).map(|number| RaftGroupId::new(TopicId(7 << 100), PartitionId(number)))
+}
+
+async fn open_many(cluster: &Cluster, bootstraps: &[(NodeId, Bootstrap)]) {
+    let voters = Vec::from_iter(cluster.ids());
+    for group in many() {
+        for (id, bootstrap) in bootstraps {
+            let node = &cluster.running[id].node;
+            node.open_partition(group, &voters, PartitionConfig::default(), *bootstrap)
+                .await
+                .unwrap();
+        }
+    }
+}
+
+/// Waits until all replicas have quiesced, and returns how many partitions each node leads.
+async fn leaders_of_many(cluster: &Cluster) -> BTreeMap<NodeId, u32> {
+    let led = || {
+        let leads = |id, group| {
+            cluster.running[&id].node.partition(group).unwrap().leadership().borrow().ready
+        };
+        BTreeMap::from_iter(
+            cluster
+                .ids()
+                .into_iter()
+                .map(|id| (id, many().filter(|group| leads(id, *group)).count() as u32)),
+        )
+    };
+    let is_quiesced =
+        || cluster.running.values().all(|one| one.node.stats().groups_asleep > MANY as usize);
+    until("all partitions quiesce", || led().values().sum::<u32>() == MANY && is_quiesced()).await;
+    led()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_leaderships_spread_over_the_survivors_and_stay_when_the_node_returns() {
+    let (mut cluster, first, others) = settled().await;
+    open_many(
+        &cluster,
+        &[
+            (others[0], Bootstrap::Follows),
+            (others[1], Bootstrap::Follows),
+            (first, Bootstrap::Leads),
+        ],
+    )
+    .await;
+    leaders_of_many(&cluster).await;
+    cluster.kill(first).await;
+    let led = leaders_of_many(&cluster).await;
+    assert!(led.values().all(|count| *count >= MANY / 5), "{led:?}");
+    cluster.restart(first).await;
+    open_many(&cluster, &[(first, Bootstrap::Over)]).await;
+    assert_eq!(leaders_of_many(&cluster).await[&first], 0);
+}
