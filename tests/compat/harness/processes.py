@@ -166,6 +166,10 @@ class Process:
         status = Path(f"/proc/{self._child.pid}/status").read_text()
         return int(status.partition(f"{field}:")[2].split()[0]) << 10
 
+    def bytes_read(self) -> int:
+        """Returns the bytes read from files so far. Linux only."""
+        return int(Path(f"/proc/{self._child.pid}/io").read_text().split()[1])
+
     def open_files(self) -> int:
         return len(list(Path(f"/proc/{self._child.pid}/fd").iterdir()))
 

@@ -45,3 +45,8 @@ def limited(controller, version_1, version_2):
 
 def memory_cap(size):
     return limited("memory", ("memory.limit_in_bytes", size), ("memory.max", size))
+
+
+def cpu_cap(cores):
+    quota = int(cores * 100_000)
+    return limited("cpu", ("cpu.cfs_quota_us", quota), ("cpu.max", quota))
