@@ -113,6 +113,18 @@ async fn every_node_knows_of_a_follower_that_lacks_one_old_entry() {
     until("no node reports it", || reports(followers[0]) == 0).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_has_had_no_request_since_its_restart_can_take_over() {
+    let (mut cluster, leader, followers) = settled().await;
+    sleep(LONG).await;
+    // If the target does not take over, the leader asks the other follower first.
+    cluster.kill(followers[1]).await;
+    cluster.restart(followers[1]).await;
+    sleeps(&cluster).await;
+    cluster.partition(leader).transfer_leader(followers[1]).await.unwrap();
+    assert_eq!(cluster.leader().await, followers[1]);
+}
+
 fn many() -> impl Iterator<Item = RaftGroupId> {
     (0..MANY).map(|number| RaftGroupId::new(TopicId(7 << 100), PartitionId(number)))
 }

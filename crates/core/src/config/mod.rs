@@ -144,8 +144,8 @@ pub struct RaftConfig {
     pub probe: Span,
     /// How long a broker may fail to answer probes before it is considered dead.
     pub probe_missed: Span,
-    /// How long a Raft group must be idle before it stops sending heartbeats (quiesces). Zero keeps
-    /// heartbeats running.
+    /// How long a Raft group must go without writes to count as idle. With zero, each sends its own
+    /// heartbeats.
     pub sleep_after: Span,
 }
 

@@ -14,7 +14,7 @@ use tracing::debug;
 
 use super::Replica;
 use super::leadership::Role;
-use crate::config::{TypeConfig, Vote, log_id};
+use crate::config::{TypeConfig, Vote, log_id, position};
 use crate::follower_reads::FollowerReads;
 use crate::link::contact::{Claim, Verdict};
 use crate::link::server::RequestHandler;
@@ -123,6 +123,17 @@ impl RequestHandler for Replica {
         request: TransferLeaderRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<(), String>> {
         let (raft, allowed) = (self.raft.clone(), self.may_campaign());
+        // openraft waits for the flush of the leader's last entry, but does not know of the flushes
+        // from before a restart until it gets a request.
+        let is_synced =
+            |last: LogPosition| self.log.last() == Some(last) && last.index < self.log.synced_end();
+        let request = if *request.to_node_id() == self.me
+            && request.last_log_id().map(position).is_some_and(is_synced)
+        {
+            TransferLeaderRequest::new(*request.from_leader(), self.me, None)
+        } else {
+            request
+        };
         Box::pin(async move {
             allowed?;
             let response =

@@ -114,7 +114,9 @@ impl Replica {
             }
             // Resume replication, in case it is paused.
             self.liveness.contact.touch();
-            if Instant::now() >= deadline {
+            // Only the next coalesced heartbeat shows that a replica has just been opened.
+            let extension = if is_running { Duration::ZERO } else { TRANSFER_TIMEOUT };
+            if Instant::now() >= deadline + extension {
                 if matched >= last {
                     return Err(Rejected::Other(format!(
                         "cannot transfer leadership: the replica on node {follower} is not running"
