@@ -4,7 +4,7 @@ import os
 import struct
 import time
 from contextlib import closing
-from threading import Event, Thread
+from threading import Event, Lock, Thread
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -29,6 +29,7 @@ class LiveTopic:
         self._config = {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
         self._producer = Producer({**self._config, "enable.idempotence": True})
         self._stopped = Event()
+        self.pause = Lock()
         self._acks = []
         self._reported = self._sent = 0
         self._thread = Thread(target=self._write)
@@ -37,8 +38,9 @@ class LiveTopic:
     def _write(self):
         while not self._stopped.wait(0.02):
             partition = self._sent % LIVE_PARTITIONS
-            self._producer.produce("live", str(self._sent), None, partition, self._record)
-            self._sent += 1
+            if not self.pause.locked():
+                self._producer.produce("live", str(self._sent), None, partition, self._record)
+                self._sent += 1
             self._producer.poll(0)
 
     def _record(self, error, message):
@@ -145,14 +147,18 @@ def test_restarts(crowded, stack, report):
     live = stack.enter_context(closing(LiveTopic(cluster)))
     time.sleep(10)
     live.slowest_ack()
-    report(f"idle: {cpu_percent(cluster)}, {live.slowest_ack()}")
-    report(f"offsets polled: {cpu_percent(cluster, poll_offsets)}, {live.slowest_ack()}")
+    # The live topic's own cost would hide the differences.
+    with live.pause:
+        report(f"idle: {cpu_percent(cluster)}")
+        report(f"offsets polled: {cpu_percent(cluster, poll_offsets)}")
+    time.sleep(2)
 
     cluster.brokers[3].kill()
     began = time.monotonic()
     wait_for_partitions(cluster, 1, lambda partition: partition.leader in (1, 2))
     report(f"kill: all have leaders after {time.monotonic() - began:.0f} s, {live.slowest_ack()}")
-    report(f"a broker down: {cpu_percent(cluster)}, {live.slowest_ack()}")
+    with live.pause:
+        report(f"a broker down: {cpu_percent(cluster)}")
     began = time.monotonic()
     bring_back(cluster, 3)
     wait_for_partitions(cluster, 1, is_balanced)
