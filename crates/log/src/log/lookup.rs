@@ -197,7 +197,10 @@ impl Log {
             let at = state.segment_of(index).ok_or(Error::Purged { index, first })?;
             (Arc::clone(&state.segments[at]), end)
         };
-        let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
+        // A starting replica looks up single entries, to find where each term begins.
+        let is_single = range.start.next() == end;
+        let chunk =
+            if is_single { CHUNK_BYTES } else { bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX) };
         let mut scanner = segment.seek(chunk, |points| points.by_index(range.start))?;
         segment.skip_to(&mut scanner, range.start)?;
         let mut budget = ByteBudget(bytes_max);
@@ -215,7 +218,7 @@ impl Log {
             let body = body(segment, &entry);
             let original = entry.envelope.table.original;
             entries.push(Entry { header, batches: entry.batches, body, original });
-            true
+            header.position.index.next() < end
         })?;
         if entries.is_empty() {
             return Err(Error::Gone { index: range.start });
