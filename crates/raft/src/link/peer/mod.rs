@@ -3,8 +3,8 @@
 //! The node detects a failure sooner than an election timeout would. A crashed process closes its
 //! connections and refuses new ones. A frozen or partitioned process stops responding to probes.
 
-use std::io;
-use std::pin::pin;
+mod connecting;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,17 +15,13 @@ use tidelog_proto::v1::{Probe, RaftResponse, StreamHello};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Timestamp};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tonic::Status;
+use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tracing::{debug, info};
 
-use super::backoff::Backoff;
 use super::reachability::Reachability;
 use super::round_trips::RoundTrips;
 use super::session::Session;
-use super::{CONNECT_TIMEOUT, channel, server};
-use crate::environment::connector::Connector;
 use crate::environment::hooks::Hooks;
 use crate::environment::ticker::Ticker;
 
@@ -72,29 +68,6 @@ pub(crate) struct Probing {
 
 /// How long messages from a dead process may keep arriving after its death was detected.
 const DEATH_GRACE: Duration = Duration::from_millis(200);
-
-/// Why a connection attempt failed.
-#[derive(Debug, thiserror::Error)]
-enum DialError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error(transparent)]
-    Refused(Status),
-    /// The peer refuses this node's connections because this node was declared permanently lost.
-    #[error("{0}")]
-    Fenced(String),
-    #[error("timed out after {CONNECT_TIMEOUT:?}")]
-    TimedOut,
-}
-
-impl From<Status> for DialError {
-    fn from(status: Status) -> Self {
-        match status.metadata().contains_key(server::FENCED) {
-            true => Self::Fenced(status.message().to_owned()),
-            false => Self::Refused(status),
-        }
-    }
-}
 
 /// A live connection: its two multiplexed streams, and the channel for snapshots and other calls.
 #[derive(Clone, Debug)]
@@ -206,13 +179,6 @@ impl Peer {
         self.observed.locked().advertised = Some(address.to_owned());
     }
 
-    /// Picks the address for a connection attempt. Attempts alternate between the address in the
-    /// broker registry and the one that the peer advertised when it connected to us, since either
-    /// may be out of date.
-    fn pick_address(&self, registered: String, tries: u32) -> String {
-        self.observed.locked().advertised.clone().filter(|_| tries % 2 == 1).unwrap_or(registered)
-    }
-
     /// Watches the peer's liveness.
     pub(crate) fn status(&self) -> watch::Receiver<PeerStatus> {
         self.status.subscribe()
@@ -247,136 +213,6 @@ impl Peer {
 
     fn probe(&self) -> RequestBody {
         RequestBody::Probe(Probe { reachability: Some(self.sinks.reachability.own_report()) })
-    }
-
-    /// Connects, probes the connection until it breaks, and reconnects. Runs until dropped.
-    pub(crate) async fn run(self: Arc<Self>, connector: Arc<dyn Connector>, probing: Probing) {
-        let mut addresses = self.address.subscribe();
-        let mut backoff = Backoff::new();
-        let mut run = None;
-        let mut tries = 0;
-        loop {
-            let Some(address) = addresses.borrow_and_update().clone() else {
-                if *self.status.borrow() == PeerStatus::Live {
-                    // The peer has no address, because it was declared permanently lost or was
-                    // removed.
-                    self.set_status(PeerStatus::Dead);
-                }
-                self.sinks.reachability.set_unreachable(self.node, false);
-                // Wait for a new address. The channel cannot close, because `self` owns its sender.
-                if addresses.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            };
-            let address = self.pick_address(address, tries);
-            tries += 1;
-            match self.dial_in_time(&*connector, &address, probing).await {
-                // While we were connecting, the peer's address changed or the peer was declared
-                // permanently lost. Drop the connection.
-                Ok(_) if addresses.has_changed().unwrap_or(true) => {}
-                Ok(connection) => {
-                    // `tries` selects the address for the next attempt. This address worked, so
-                    // undo the increment to try it first when we reconnect.
-                    tries -= 1;
-                    let began = Instant::now();
-                    self.serve(connection, probing, &mut run).await;
-                    if let Some(pause) = backoff.after_break(began.elapsed()) {
-                        sleep(pause).await;
-                    }
-                }
-                Err(err) => {
-                    if let DialError::Fenced(reason) = &err {
-                        let broker = self.node.broker;
-                        let reason = format!("broker {broker} rejected the connection: {reason}");
-                        self.sinks.fenced_by_peer.send_replace(Some(reason));
-                    }
-                    debug!(node = %self.node, %address, %err, "cannot connect to peer");
-                    self.set_status(PeerStatus::Dead);
-                    sleep(backoff.after_failed_dial()).await;
-                }
-            }
-        }
-    }
-
-    /// Connects within [`CONNECT_TIMEOUT`]. The peer counts as dead once it has been silent for the
-    /// failure timeout, so that a failover need not wait, but the attempt continues.
-    async fn dial_in_time(
-        &self,
-        connector: &dyn Connector,
-        address: &str,
-        probing: Probing,
-    ) -> Result<Connection, DialError> {
-        let mut dial = pin!(timeout(CONNECT_TIMEOUT, self.dial(connector, address)));
-        let dialed = match timeout(probing.missed, &mut dial).await {
-            Ok(dialed) => dialed,
-            Err(_) => {
-                self.set_status(PeerStatus::Dead);
-                dial.await
-            }
-        };
-        dialed.unwrap_or(Err(DialError::TimedOut))
-    }
-
-    async fn dial(
-        &self,
-        connector: &dyn Connector,
-        address: &str,
-    ) -> Result<Connection, DialError> {
-        let channel = channel::open(connector, address, Some(self.node.broker)).await?;
-        let appends = Session::open(channel.clone(), self.hello.clone(), self.sinks.hooks);
-        let control = Session::open(channel.clone(), self.hello.clone(), self.sinks.hooks);
-        let (appends, control) = futures_util::future::try_join(appends, control).await?;
-        Ok(Connection { appends, control, channel })
-    }
-
-    /// Probes the connection until it breaks or falls silent.
-    async fn serve(&self, connection: Connection, probing: Probing, run: &mut Option<u64>) {
-        let control = Arc::clone(&connection.control);
-        let appends = Arc::clone(&connection.appends);
-        // The peer may have restarted with another version.
-        self.observed.locked().coalesces = None;
-        self.connection.send_replace(Some(connection));
-        self.set_status(PeerStatus::Live);
-
-        let silence = async {
-            loop {
-                let asked = Instant::now();
-                let probe = control.call(Vec::new(), self.probe());
-                match timeout(probing.missed, probe).await {
-                    Ok(Ok(response)) => {
-                        self.observed.locked().round_trips.record(asked.elapsed());
-                        self.record_probe(&response, run);
-                    }
-                    // The probe failed because its stream has ended. The `select!` below notices
-                    // that and closes the connection.
-                    Ok(Err(_)) => {}
-                    // The probe's timeout fired far too late, which means that our own process was
-                    // paused. Don't mark the peer as dead: its response may have arrived and not
-                    // been read yet.
-                    Err(_) if asked.elapsed() > probing.missed * 3 / 2 => {}
-                    Err(_) => {
-                        let heard = control.last_heard().max(appends.last_heard());
-                        if heard.elapsed() >= probing.missed {
-                            return;
-                        }
-                    }
-                }
-                sleep_until(probing.ticker.after(asked, probing.every)).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = control.ended() => debug!(node = %self.node, "the stream for heartbeats and votes to a peer ended"),
-            () = appends.ended() => debug!(node = %self.node, "the replication stream to a peer ended"),
-            () = silence => self.set_status(PeerStatus::Dead),
-        }
-        self.connection.send_replace(None);
-        self.observed.locked().round_trips = RoundTrips::default();
-        control.close();
-        appends.close();
-        // A broken connection doesn't prove that the peer is dead. The peer is marked dead if the
-        // next connection attempt fails too.
     }
 
     /// Whether the peer's last probe response reported a nearly full disk.
