@@ -75,6 +75,7 @@ struct State {
     used: Option<Instant>,
     wanted: Option<Instant>,
     claim: Option<Claim>,
+    candidacy: Option<Instant>,
     /// The term that `members` belongs to, while this replica leads.
     led_term: Option<Term>,
     members: BTreeMap<NodeId, Member>,
@@ -126,6 +127,15 @@ impl Contact {
         if state.claim.as_ref().is_none_or(|known| known.term <= claim.term) {
             state.claim = Some(claim);
         }
+    }
+
+    /// When this replica last requested votes.
+    pub(crate) fn candidacy(&self) -> Option<Instant> {
+        self.state.locked().candidacy
+    }
+
+    pub(crate) fn record_candidacy(&self) {
+        self.state.locked().candidacy = Some(Instant::now());
     }
 
     /// Forgets the members of an earlier leadership, and those that were removed.

@@ -240,6 +240,7 @@ impl NetVote<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.contact.record_candidacy();
         vote_in(self.call(RequestBody::Vote(wire::vote_request_out(&rpc.into())), &option).await?)
     }
 

@@ -98,13 +98,12 @@ pub(super) async fn campaign_while_leaderless(replica: Replica) {
         }
         // A replica that is covered has a leader, and waits for its turn to catch up.
         if !replica.is_covered() {
-            campaign_in_slot(&replica).await;
+            replica.in_slot(campaign_once(&replica)).await;
         }
     }
 }
 
-async fn campaign_in_slot(replica: &Replica) {
-    let _slot = replica.recovery_slot().await;
+async fn campaign_once(replica: &Replica) {
     campaign(replica, iter::once(Duration::ZERO), || !replica.is_covered()).await;
     for _ in 0..SLOT_PAUSES_MAX {
         if replica.pre_vote_failed() || replica.wait_for_winner(FIRST_ELECTION_PAUSE).await {

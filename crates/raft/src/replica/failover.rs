@@ -64,6 +64,8 @@ pub(super) struct Failover {
     /// When the last append or regular heartbeat arrived from the leader.
     /// Coalesced heartbeats are tracked separately.
     heard: Mutex<Option<Instant>>,
+    /// The latest leader that has sent one. openraft reports a new leader only later.
+    sender: Mutex<Option<(Term, NodeId)>>,
     election: Mutex<Election>,
     /// The last term in which this replica, as the leader, began a leadership transfer.
     resigned: AtomicU64,
@@ -112,6 +114,7 @@ impl Failover {
             peers,
             opened: Instant::now(),
             heard: Mutex::default(),
+            sender: Mutex::default(),
             election: Mutex::default(),
             resigned: AtomicU64::default(),
             attempt: tokio::sync::Mutex::default(),
@@ -120,7 +123,9 @@ impl Failover {
     }
 
     /// Records a message from the leader.
-    pub(super) fn record_leader_message(&self) {
+    pub(super) fn record_leader_message(&self, vote: &Vote) {
+        let mut sender = self.sender.locked();
+        *sender = (*sender).max(Some((Term(vote.leader_id.term), vote.leader_id.voted_for)));
         *self.heard.locked() = Some(Instant::now());
     }
 
@@ -164,7 +169,9 @@ impl Replica {
     fn lacks_leader(&self, asker: NodeId) -> bool {
         let now = *self.leadership.borrow();
         let claim = self.liveness.contact.claim(now.term);
-        let leader = claim.as_ref().map(|claim| claim.leader).or(now.leader);
+        let sender = self.failover.sender.locked().filter(|(term, _)| *term >= now.term);
+        let latest = claim.as_ref().map(|claim| (claim.term, claim.leader)).max(sender);
+        let leader = latest.map(|(_, leader)| leader).or(now.leader);
         let other = leader.filter(|leader| *leader != asker && *leader != self.me);
         let is_lost = |leader| self.failover.has_lost(leader, claim.map(|claim| claim.time.get()));
         now.role != Role::Leader && other.is_none_or(is_lost)
@@ -175,7 +182,13 @@ impl Replica {
         let (heard, election) = (self.failover.heard(), self.failover.election.locked());
         let is_open =
             |(cast, until)| heard.is_none_or(|heard| heard < cast) && Instant::now() < until;
-        election.open > 0 || election.cast.is_some_and(is_open)
+        let own = self.liveness.contact.candidacy().map(|began| (began, began + WINNER_TIMEOUT));
+        election.open > 0 || election.cast.is_some_and(is_open) || own.is_some_and(is_open)
+    }
+
+    /// Checks the election first, because the winner's message ends it.
+    fn needs_election(&self) -> bool {
+        !self.is_electing() && self.misses_leader()
     }
 
     /// Whether the last pre-vote has failed, because too many voters rejected it or are down.
@@ -260,22 +273,24 @@ impl Replica {
             if !self.misses_leader() || Instant::now() >= until {
                 return;
             }
-            wait = pause;
-            let _slot = self.recovery_slot().await;
-            if self.misses_leader() && !self.is_electing() {
-                match self.campaign_if_supported().await {
-                    // We have started an election. If it fails, each voter retries after a
-                    // different delay, so that they don't split the vote.
-                    Ok(true) => {
-                        self.wait_for_winner(WINNER_TIMEOUT).await;
-                        wait = step * rank;
-                    }
-                    Ok(false) => {}
-                    Err(_stopped) => return,
-                }
-            }
+            wait = match self.in_slot(self.hold_election()).await {
+                // If the election has failed, each voter retries after a different delay, so that
+                // they don't split the vote.
+                Ok(true) => step * rank,
+                Ok(false) => pause,
+                Err(_stopped) => return,
+            };
             pause = (pause * 4).min(BACKOFF_MAX);
         }
+    }
+
+    /// Returns whether this replica has campaigned, once it has waited for the result.
+    async fn hold_election(&self) -> Result<bool, String> {
+        let has_campaigned = self.needs_election() && self.campaign_if_supported().await?;
+        if has_campaigned {
+            self.wait_for_winner(WINNER_TIMEOUT).await;
+        }
+        Ok(has_campaigned)
     }
 
     /// Returns whether this replica serves clients, or follows a working leader, `within` this time.
@@ -300,7 +315,8 @@ impl Replica {
         // Read our term and vote before the pre-vote. If another leader is elected in the meantime,
         // our term and vote change. `campaign_if_vote` then fails instead of deposing that leader.
         let vote = self.current_vote().await?;
-        if !self.is_supported(vote).await {
+        // `vote` may already be for a new leader, whose request was ahead of our query.
+        if !self.needs_election() || !self.is_supported(vote).await || !self.needs_election() {
             return Ok(false);
         }
         match self.campaign_if_vote(vote).await {
@@ -350,8 +366,8 @@ impl Replica {
     pub(super) fn supports(&self, candidacy: &Candidacy) -> bool {
         self.may_vote_for(candidacy.last).is_ok()
             && candidacy.last >= self.log.last()
-            && self.lacks_leader(candidacy.vote.leader_id.voted_for)
             && !self.is_electing()
+            && self.lacks_leader(candidacy.vote.leader_id.voted_for)
     }
 
     /// Returns this replica's current term and vote. It asks openraft directly, because the copy in

@@ -37,7 +37,7 @@ impl RequestHandler for Replica {
             {
                 contact.touch();
             }
-            failover.record_leader_message();
+            failover.record_leader_message(&request.vote);
         });
         self.raft.stream_append(input).boxed()
     }
@@ -49,7 +49,7 @@ impl RequestHandler for Replica {
         if *self.closing.borrow() {
             return Box::pin(std::future::ready(Err("the replica is closing".to_owned())));
         }
-        self.failover.record_leader_message();
+        self.failover.record_leader_message(&request.vote);
         let raft = self.raft.clone();
         Box::pin(async move { raft.append_entries(request).await.map_err(|err| err.to_string()) })
     }
@@ -105,8 +105,8 @@ impl RequestHandler for Replica {
         }
         let allowed = self.may_vote_for(candidacy.last);
         // openraft does not see coalesced heartbeats, so it would assume that the leader is gone and
-        // grant the pre-vote.
-        let has_leader = self.is_covered();
+        // grant the pre-vote. It would also grant one that deposes the winner of an open election.
+        let has_leader = self.is_electing() || self.is_covered();
         let replica = self.clone();
         Box::pin(async move {
             allowed?;
@@ -146,6 +146,10 @@ impl RequestHandler for Replica {
         let replica = self.clone();
         Box::pin(async move {
             debug!(group = %replica.group, "the leader asked this replica to start an election");
+            // Another election would depose the winner of the open one.
+            if replica.is_electing() {
+                return Err("an election is in progress".to_owned());
+            }
             replica.campaign_now().await
         })
     }

@@ -10,7 +10,6 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Raft, RaftMetrics, ServerState};
 use tidelog_log::Log;
 use tidelog_types::partitioner::partition_for_key;
-use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, RaftGroupId, Term, canary};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -91,7 +90,7 @@ pub(super) async fn track_leadership(
             members.membership().get_node(node).is_some()
         });
         let Assessment { coverage, quorum_silence, member_silence } = liveness.assess(&raft, now);
-        *liveness.applied.locked() = coverage;
+        liveness.set_applied(coverage);
         let has_quorum = canary!(DeposedLeaderServes) || quorum_silence < QUORUM_SILENCE_MAX;
         now.ready = leads && progress.borrow().term() == Some(now.term) && has_quorum;
         let before = *sender.borrow();
@@ -136,7 +135,7 @@ pub(super) async fn track_leadership(
     sender.send_modify(|now| *now = Leadership { term: now.term, ..Leadership::default() });
     // The node's coalesced heartbeats must stop reporting this replica as healthy.
     liveness.contact.set_leadership(None, |_| false);
-    *liveness.applied.locked() = Coverage::Unlisted;
+    liveness.set_applied(Coverage::Unlisted);
     liveness.tracker.record_change();
     // Wait for openraft to close its metrics channel. Only then can we read why it stopped.
     while server.changed().await.is_ok() {}

@@ -4,10 +4,12 @@
 //! probes and the clients, and so cause further elections.
 
 use std::cmp::Reverse;
+use std::pin::pin;
+use std::time::Duration;
 
 use tidelog_types::{RaftGroupId, TopicId};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Replica;
 use super::election_timer::Pause;
@@ -16,8 +18,11 @@ use super::election_timer::Pause;
 /// clients' requests.
 pub(crate) const SHARED_SLOTS: usize = 32;
 
-/// The further slots for partitions that have clients.
+/// Additional slots, which only partitions with recent or waiting clients may use.
 const WANTED_SLOTS: usize = 96;
+
+/// Work that takes longer is blocked, as on a full disk, and continues without its slot.
+const HOLD_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct RecoverySlots {
@@ -31,14 +36,24 @@ impl Default for RecoverySlots {
     }
 }
 
-pub(crate) struct Slot<'a> {
+struct Slot<'a> {
     _permit: Option<SemaphorePermit<'a>>,
     _pause: Option<Pause<'a>>,
 }
 
 impl Replica {
-    /// Waits for this replica's turn. The metadata and the coordinators never wait.
-    pub(crate) async fn recovery_slot(&self) -> Slot<'_> {
+    /// Runs `work` once it is this replica's turn. The metadata and the coordinators never wait.
+    pub(crate) async fn in_slot<T>(&self, work: impl Future<Output = T>) -> T {
+        let slot = self.recovery_slot().await;
+        let mut work = pin!(work);
+        if let Ok(done) = timeout(HOLD_MAX, &mut work).await {
+            return done;
+        }
+        drop(slot);
+        work.await
+    }
+
+    async fn recovery_slot(&self) -> Slot<'_> {
         let free = self.slots.shared.try_acquire().ok();
         if free.is_some() || self.is_internal() {
             return Slot { _permit: free, _pause: None };
@@ -62,7 +77,7 @@ impl Replica {
         Reverse((self.is_internal(), self.liveness.contact.wanted()))
     }
 
-    fn is_internal(&self) -> bool {
+    pub(super) fn is_internal(&self) -> bool {
         self.group == RaftGroupId::METADATA || self.group.topic == TopicId::CONSUMER_GROUPS
     }
 }

@@ -20,6 +20,9 @@ use crate::store::disk_space::DiskSpace;
 /// How long a leadership transfer may take before another voter is asked to campaign.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The same for a partition without clients. On a busy broker, a second election only adds load.
+const UNUSED_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// How often the leader checks whether the target of a transfer has caught up.
 const MATCHED_CHECK: Duration = Duration::from_millis(10);
 
@@ -44,7 +47,12 @@ impl Replica {
     /// openraft rejects writes as soon as a transfer begins. So we begin only if the target is
     /// alive and has every entry that the log had at the time of the call.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Rejected> {
-        let _slot = self.recovery_slot().await;
+        self.in_slot(self.transfer_now(to)).await
+    }
+
+    async fn transfer_now(&self, to: NodeId) -> Result<(), Rejected> {
+        let has_clients = self.is_internal() || self.liveness.contact.wanted().is_some();
+        let within = if has_clients { TRANSFER_TIMEOUT } else { UNUSED_TRANSFER_TIMEOUT };
         let before = *self.leadership.borrow();
         if before.role != Role::Leader {
             return Err(Rejected::NotLeader(before.leader));
@@ -80,7 +88,7 @@ impl Replica {
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
         self.failover.resign(before.term);
         self.liveness.tracker.record_change();
-        if self.led_by_another(before.term).await {
+        if self.led_by_another(before.term, within).await {
             return Ok(());
         }
         // If our disk hangs, stop waiting for the target to take over. We would never see that
@@ -95,10 +103,15 @@ impl Replica {
             if voter != self.me
                 && can_lead(voter)
                 && peers.ask_to_campaign(self.group, voter).await
-                && self.led_by_another(before.term).await
+                && self.led_by_another(before.term, within).await
             {
                 return Ok(());
             }
+        }
+        // The voters also refuse while the target's election is open.
+        let has_begun = self.leadership.borrow().term > before.term;
+        if has_begun && self.led_by_another(before.term, within).await {
+            return Ok(());
         }
         Err(Rejected::Other(format!("no voter took over the leadership of {}", self.group)))
     }
@@ -137,10 +150,10 @@ impl Replica {
         self.liveness.contact.member(member).standing != Standing::Absent
     }
 
-    async fn led_by_another(&self, term: Term) -> bool {
+    async fn led_by_another(&self, term: Term, within: Duration) -> bool {
         let mut leadership = self.leadership.clone();
         let moved = leadership.wait_for(|now| now.term > term && now.leader.is_some());
-        matches!(timeout(TRANSFER_TIMEOUT, moved).await, Ok(Ok(_)))
+        matches!(timeout(within, moved).await, Ok(Ok(_)))
     }
 
     /// If this replica is the leader, transfers leadership to the most up-to-date voter in `live`.

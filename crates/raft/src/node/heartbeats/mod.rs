@@ -83,7 +83,7 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
             biased;
             Some(done) = sender.sent.join_next() => {
                 let (node, outcome) = done.expect("sending a heartbeat does not panic");
-                // A list that has missed a round may lack that round's changes.
+                // If another round began before the response came, the list may be out of date.
                 let is_current = sender.waiting.remove(&node) == Some(sender.round);
                 match outcome {
                     Outcome::Holds(list) if is_current => _ = sender.lists.insert(node, list),

@@ -89,14 +89,14 @@ impl Replica {
             Verdict::Behind => member.standing = Standing::Queued,
         });
         if has_changed && verdict == Verdict::Behind {
-            tokio::spawn(Arc::clone(self).catch_up(term, node));
+            let replica = Arc::clone(self);
+            tokio::spawn(async move { replica.in_slot(replica.catch_up(term, node)).await });
         }
         self.check_timers();
     }
 
-    /// Resumes replication to `node` once a slot is free. A long catch-up continues without the slot.
-    async fn catch_up(self: Arc<Self>, term: Term, node: NodeId) {
-        let _slot = self.recovery_slot().await;
+    /// Resumes replication to `node`. A long catch-up continues after this returns.
+    async fn catch_up(&self, term: Term, node: NodeId) {
         let advance = |from, to| {
             self.liveness.contact.update(term, node, |member| {
                 if member.standing == from {

@@ -25,6 +25,7 @@ use std::time::Duration;
 use openraft::{Instant as _, Raft, RaftMetrics};
 use tidelog_types::NodeId;
 use tidelog_types::sync::MutexExt;
+use tokio::time::Instant;
 
 use self::lag::CommitTimes;
 use self::lease::Lease;
@@ -42,6 +43,9 @@ use crate::store::log_store::DiskWait;
 /// start the leader's timer before [`QUORUM_SILENCE_MAX`].
 pub(crate) const LATE_AFTER: Duration = Duration::from_millis(1_250);
 
+/// How long a deposed leader and its followers wait for a successor, before they start a failover.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The state that decides which of a replica's timers run.
 pub(crate) struct Liveness {
     pub(crate) contact: Arc<Contact>,
@@ -49,7 +53,9 @@ pub(crate) struct Liveness {
     pub(super) disk_wait: DiskWait,
     peers: Arc<Peers>,
     /// What the timers were last set for.
-    pub(super) applied: Mutex<Coverage>,
+    applied: Mutex<Coverage>,
+    /// When the replica lost its leader or its leadership, until a failover starts or it has one again.
+    unlisted_since: Mutex<Option<Instant>>,
     lease: Lease,
     commits: Mutex<CommitTimes>,
 }
@@ -89,8 +95,15 @@ impl Liveness {
         peers: Arc<Peers>,
         disk_wait: DiskWait,
     ) -> Self {
-        let (applied, lease, commits) = Default::default();
-        Self { contact, tracker, disk_wait, peers, applied, lease, commits }
+        let (applied, unlisted_since, lease, commits) = Default::default();
+        Self { contact, tracker, disk_wait, peers, applied, unlisted_since, lease, commits }
+    }
+
+    /// Records what the timers have been set for.
+    pub(super) fn set_applied(&self, coverage: Coverage) {
+        if std::mem::replace(&mut *self.applied.locked(), coverage) != coverage {
+            *self.unlisted_since.locked() = (coverage == Coverage::Unlisted).then(Instant::now);
+        }
     }
 
     pub(super) fn assess(&self, raft: &Raft<TypeConfig, Applier>, now: Leadership) -> Assessment {
@@ -170,15 +183,18 @@ impl Replica {
         self.liveness.assess(&self.raft, now).coverage
     }
 
-    /// Starts or stops the replica's timers as needed. Returns whether its leader has just stopped
-    /// listing it.
+    /// Starts or stops the replica's timers as needed. Returns whether it needs a failover: its leader
+    /// has just stopped listing it, or was deposed and has no successor.
     pub(crate) fn check_timers(&self) -> bool {
         let now = self.coverage();
         let before = *self.liveness.applied.locked();
         if now != before {
             self.liveness.contact.recheck.notify_one();
         }
-        (before, now) == (Coverage::Following, Coverage::Unlisted)
+        let is_overdue = |since: &mut Instant| since.elapsed() >= SUCCESSOR_TIMEOUT;
+        now == Coverage::Unlisted
+            && (before == Coverage::Following
+                || self.liveness.unlisted_since.locked().take_if(is_overdue).is_some())
     }
 
     /// Whether coalesced heartbeats show that the Raft group has a working leader.
