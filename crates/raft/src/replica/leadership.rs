@@ -13,7 +13,7 @@ use tidelog_types::partitioner::partition_for_key;
 use tidelog_types::{NodeId, RaftGroupId, Term, canary};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use tracing::{error, info};
+use tracing::info;
 
 use super::election_timer::ElectionTimer;
 use super::heartbeat::HeartbeatTimer;
@@ -139,9 +139,7 @@ pub(super) async fn track_leadership(
     liveness.tracker.record_change();
     // Wait for openraft to close its metrics channel. Only then can we read why it stopped.
     while server.changed().await.is_ok() {}
-    let Some(failure) = failure(&raft) else { return Vec::new() };
-    error!(%group, failure, "replica failed and is offline");
-    if was_leader {
+    if was_leader && failure(&raft).is_some() {
         latest(&raft.metrics(), |metrics| successors(metrics, group))
     } else {
         Vec::new()

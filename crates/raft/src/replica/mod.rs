@@ -43,7 +43,7 @@ use tidelog_types::opaque::Opaque;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::debug;
+use tracing::{debug, error};
 
 use self::catch_up_barrier::CatchUpBarrier;
 use self::election_timer::ElectionTimer;
@@ -146,11 +146,17 @@ impl Replica {
             sender,
         );
         let (failover, closing) = (Arc::new(Failover::new(Arc::clone(&peers))), Arc::new(closing));
+        let (instance, is_closing) = (raft.clone(), closing.subscribe());
         tokio::spawn(async move {
+            let successors = following.await;
+            // Closing a replica fails the write that openraft is waiting for.
+            if let Some(failure) = failure(&instance).filter(|_| !*is_closing.borrow()) {
+                error!(%group, failure, "replica failed and is offline");
+            }
             // If openraft fails while this replica leads, ask another voter to take over. The other
             // voters would not start a failover by themselves, because this node still responds to
             // their liveness probes.
-            ask_successor(group, following.await, &peers).await;
+            ask_successor(group, successors, &peers).await;
         });
         let barrier = Arc::new(barrier);
         let replica = Self {
