@@ -13,6 +13,7 @@ use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, PartitionId, RaftGroupId, Term, TopicId, TopicName};
 use tokio::sync::watch;
 
+use super::opening::OpeningQueue;
 use crate::config::LimitsConfig;
 use crate::counters::Traffic;
 use crate::limits::budget::Budget;
@@ -188,6 +189,7 @@ pub(crate) struct Hosted {
     added: Mutex<BTreeSet<RaftGroupId>>,
     /// While the replicas from before a restart are being opened, how many there will be.
     pub(crate) expected: Mutex<Option<usize>>,
+    pub(crate) to_open: Mutex<OpeningQueue>,
 }
 
 impl Hosted {
@@ -205,6 +207,9 @@ impl Hosted {
     pub(crate) fn expedite(&self, group: RaftGroupId) {
         if let Some(partition) = self.find(group).as_deref().and_then(Replica::partition) {
             partition.expedite();
+        } else if self.expected.locked().is_some() {
+            // New replicas keep their order, which their first elections rely on.
+            self.to_open.locked().expedite(group);
         }
     }
 

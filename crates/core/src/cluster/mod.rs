@@ -17,6 +17,7 @@ pub(crate) mod down_brokers;
 pub(crate) mod forward;
 pub(crate) mod hosted;
 pub(crate) mod log_names;
+pub(crate) mod opening;
 pub(crate) mod producer_ids;
 pub(crate) mod propose;
 pub(crate) mod route;
@@ -314,7 +315,10 @@ impl Cluster {
         &self,
         group: RaftGroupId,
     ) -> Result<(Arc<Replica>, Leadership), Error> {
-        let replica = self.hosted.find(group).ok_or_else(|| self.not_leader(group))?;
+        let Some(replica) = self.hosted.find(group) else {
+            self.hosted.expedite(group);
+            return Err(self.not_leader(group));
+        };
         if let ReplicaState::Quarantined(reason) = &replica.state {
             // The local replica is offline for repair. If another replica has become leader,
             // redirect the client there instead of returning a `ReplicaQuarantined` error.
@@ -333,13 +337,7 @@ impl Cluster {
     /// The error from a local replica that cannot serve: it is not the leader, or its disk failed.
     fn not_serving(&self, replica: &Replica) -> Error {
         let not_leader = self.not_leader(replica.group);
-        if not_leader
-            .leader
-            .as_ref()
-            .is_none_or(|hint| !self.live_brokers().contains(&hint.broker()))
-        {
-            self.hosted.expedite(replica.group);
-        }
+        self.hosted.expedite(replica.group);
         let stopped = replica.raft_status().and_then(|status| status.stopped);
         match stopped {
             Some(reason) if not_leader.leader.is_none() => {

@@ -11,7 +11,8 @@
 //!   Raft node. It starts as a learner, and never acts as the voter that it replaced.
 //! - A corrupt replica stays quarantined until all its lost data is restored. See `repair`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ use tracing::{error, info, warn};
 use super::reassignment::is_settled;
 use super::repair;
 use crate::cluster::hosted::{BatchRules, Replica, ReplicaState};
+use crate::cluster::opening::OpeningQueue;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, log_names};
 use crate::config::{Config, LimitsConfig};
 use crate::partition::key_placement;
@@ -129,18 +131,30 @@ async fn reconcile(
         !needs_fresh_metadata(cluster, scope)
     };
     wanted.retain(|wanted| !reconfigure(cluster, wanted));
-    let stored = wanted.iter().filter(|wanted| cluster.node.holds(wanted.group)).count();
-    // A few replicas, as after a repair, must not take the broker out of service.
-    *cluster.hosted.expected.locked() =
-        (stored > CONCURRENT_OPENS_MAX).then(|| cluster.hosted.count() + wanted.len());
-    let opened = stream::iter(followers_first(wanted))
-        .map(|wanted| open(cluster, wanted, &config.limits))
-        .buffer_unordered(CONCURRENT_OPENS_MAX)
-        .fold(true, |all, one| async move { all && one });
-    let opened = opened.await;
-    *cluster.hosted.expected.locked() = None;
+    let opened = open_all(cluster, wanted, &config.limits).await;
     let deleted = delete(cluster, scope).await;
     opened && deleted && left
+}
+
+/// Returns whether all replicas were opened.
+async fn open_all(cluster: &Arc<Cluster>, wanted: Vec<Wanted>, limits: &LimitsConfig) -> bool {
+    let hosted = &cluster.hosted;
+    let expect = |count: Option<usize>| {
+        *hosted.expected.locked() = count;
+        cluster.node.set_opening(count.is_some());
+    };
+    let stored = wanted.iter().filter(|wanted| cluster.node.holds(wanted.group)).count();
+    // A few replicas, as after a repair, must not take the broker out of service.
+    expect((stored > CONCURRENT_OPENS_MAX).then(|| hosted.count() + wanted.len()));
+    *hosted.to_open.locked() = followers_first(&wanted);
+    let mut wanted = BTreeMap::from_iter(wanted.into_iter().map(|wanted| (wanted.group, wanted)));
+    let opened = stream::iter(iter::from_fn(|| wanted.remove(&hosted.to_open.locked().next()?)))
+        .map(|wanted| open(cluster, wanted, limits))
+        .buffer_unordered(CONCURRENT_OPENS_MAX)
+        .fold(true, |all, one| async move { all && one })
+        .await;
+    expect(None);
+    opened
 }
 
 /// Drops the Raft node's remaining state for topics that are no longer in fresh metadata. This is
@@ -255,13 +269,13 @@ fn wanted(cluster: &Cluster, scope: Scope<'_>) -> Vec<Wanted> {
 
 /// Orders the replicas for opening. A replica that will start its Raft group's first election is
 /// opened later, so that the other voters are ready for its vote requests.
-fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
-    let mut placed: Vec<_> = wanted.into_iter().enumerate().collect();
+fn followers_first(wanted: &[Wanted]) -> OpeningQueue {
+    let mut placed: Vec<_> = wanted.iter().enumerate().collect();
     placed.sort_by_key(|(position, wanted)| match wanted.bootstrap {
         Bootstrap::Leads => position + FIRST_LEADER_DELAY,
         Bootstrap::Follows | Bootstrap::Over => *position,
     });
-    placed.into_iter().map(|(_, wanted)| wanted)
+    OpeningQueue::new(placed.into_iter().map(|(_, wanted)| wanted.group).collect())
 }
 
 fn bootstrap(partition: &Partition, me: NodeId) -> Bootstrap {

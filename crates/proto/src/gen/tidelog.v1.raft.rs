@@ -385,9 +385,9 @@ pub struct ProbeReply {
     /// Whether the node also supports a Beat with active Raft groups, and one that confirms a read.
     #[prost(bool, tag = "8")]
     pub beats_for_all: bool,
-    /// True while the node shuts down. It should then not lead partitions.
+    /// Whether the node is stopping, or still opening its replicas. It should not be given leaderships.
     #[prost(bool, tag = "9")]
-    pub is_stopping: bool,
+    pub is_restarting: bool,
     /// The share of the last seconds in which the node's process or disk was stalled, in percent.
     #[prost(uint32, tag = "10")]
     pub stalled_percent: u32,

@@ -675,6 +675,9 @@ pub struct ClusterHealthResponse {
     /// The brokers that are far slower than their peers, and therefore give up their leaderships.
     #[prost(uint32, repeated, tag = "24")]
     pub slow_broker_ids: ::prost::alloc::vec::Vec<u32>,
+    /// How many leaderships are yet to return to a live preferred replica. They don't affect `status`.
+    #[prost(uint32, tag = "25")]
+    pub returning_leader_count: u32,
 }
 /// BrokerReplacement is the state of a broker that has lost its disk.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1145,6 +1148,9 @@ pub struct CanStopRequest {
     /// until these have restarted or a minute has passed. Set it once a plain check has passed.
     #[prost(bool, tag = "3")]
     pub reserve: bool,
+    /// Ends the reservation of these brokers, if they have one, and checks nothing.
+    #[prost(bool, tag = "4")]
+    pub release: bool,
 }
 /// CanStopResponse reports which partitions would become unavailable without the broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1168,6 +1174,9 @@ pub struct CanStopResponse {
     /// The rack that was checked. A broker that leaves this empty is too old to check a rack.
     #[prost(string, tag = "6")]
     pub rack: ::prost::alloc::string::String,
+    /// True if the only listed risk is another broker's reservation.
+    #[prost(bool, tag = "7")]
+    pub is_reserved: bool,
 }
 /// StopRisk is a partition that needs the broker for its quorum.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -90,7 +90,7 @@ impl Demux {
                     clock_in_doubt: self.groups.is_clock_suspect(),
                     beats: true,
                     beats_for_all: true,
-                    is_stopping: self.groups.is_stopping(),
+                    is_restarting: self.groups.is_restarting(),
                     stalled_percent: pace.stalled_percent,
                     is_slow: pace.is_slow,
                     reachability: Some(reachability.own_report()),

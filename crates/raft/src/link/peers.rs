@@ -148,8 +148,8 @@ impl Peers {
     /// about half the usual failure timeout already counts as a failure. Another follower may time
     /// out slightly before this node does, and this node should then be ready to vote for it.
     pub(crate) fn has_lost(self: &Arc<Self>, leader: NodeId, heard: Option<Instant>) -> bool {
-        let Probing { every, missed, .. } = self.probing;
-        self.get(leader).is_gone(heard, (missed / 2).max(every * 2))
+        let peer = self.get(leader);
+        peer.is_gone(heard, (peer.failure_timeout(self.probing) / 2).max(self.probing.every * 2))
     }
 
     /// Asks `voter` to start an election. Returns whether it was reachable and agreed.

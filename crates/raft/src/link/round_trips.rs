@@ -1,10 +1,16 @@
-//! Estimates the distance to a peer from its probes.
+//! Estimates a peer's distance and load from its probes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// With fewer samples, a busy peer looks distant. With more, a longer route is noticed later.
 const SAMPLES: usize = 16;
+
+/// A peer may be silent for this many times its slowest recent response.
+const SILENCE_FACTOR: u32 = 4;
+
+/// How many times the failure timeout a busy peer may be silent at most.
+pub(super) const EXTENSION_MAX: u32 = 3;
 
 /// The round trips of the latest probes.
 #[derive(Debug, Default)]
@@ -19,5 +25,27 @@ impl RoundTrips {
     /// The shortest one, which has the least queueing in it.
     pub(super) fn shortest(&self) -> Option<Duration> {
         self.0.iter().min().copied()
+    }
+
+    /// Extends the failure timeout while either node is busy, because a failover would add load.
+    pub(super) fn extend(&self, timeout: Duration) -> Duration {
+        let longest = self.0.iter().max().copied().unwrap_or_default();
+        (longest * SILENCE_FACTOR).clamp(timeout, timeout * EXTENSION_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_responses_extend_the_failure_timeout_for_a_while() {
+        let mut round_trips = RoundTrips::default();
+        let mut timeout_after = |millis| {
+            round_trips.record(Duration::from_millis(millis));
+            round_trips.extend(Duration::from_millis(900)).as_millis()
+        };
+        assert_eq!([200, 400, 1, 5_000].map(&mut timeout_after), [900, 1_600, 1_600, 2_700]);
+        assert_eq!([1; SAMPLES].map(timeout_after)[SAMPLES - 2..], [2_700, 900]);
     }
 }

@@ -132,8 +132,8 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// The state of this node's disk.
     fn space(&self) -> DiskSpace;
 
-    /// Whether this node is shutting down.
-    fn is_stopping(&self) -> bool;
+    /// Whether this node is shutting down, or still opening its replicas.
+    fn is_restarting(&self) -> bool;
 
     /// How much this node stalls.
     fn pace(&self) -> Pace;

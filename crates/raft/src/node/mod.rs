@@ -105,6 +105,7 @@ struct Shared {
     log_creator: Arc<LogCreator>,
     /// Whether the node has begun to stop.
     is_closing: AtomicBool,
+    is_opening: AtomicBool,
     stopped: watch::Sender<bool>,
     /// The state of the disk.
     space: watch::Sender<DiskSpace>,
@@ -202,6 +203,7 @@ impl Node {
             replica_locks: ReplicaLocks::default(),
             log_creator: Arc::default(),
             is_closing: AtomicBool::new(false),
+            is_opening: AtomicBool::new(false),
             stopped: watch::Sender::new(false),
             space: watch::Sender::new(DiskSpace::default()),
             free: watch::Sender::default(),

@@ -56,8 +56,8 @@ impl Host for Shared {
         self.clocks.is_suspect()
     }
 
-    fn is_stopping(&self) -> bool {
-        self.is_closing.load(Ordering::SeqCst)
+    fn is_restarting(&self) -> bool {
+        self.is_closing.load(Ordering::SeqCst) || self.is_opening.load(Ordering::Relaxed)
     }
 
     fn pace(&self) -> Pace {

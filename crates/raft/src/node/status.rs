@@ -101,6 +101,12 @@ impl Node {
             && !self.shared.pace().is_slow
     }
 
+    /// Tells the peers whether this node is opening many replicas. Until it has finished, they return
+    /// no leaderships to it, and allow it longer silences.
+    pub fn set_opening(&self, is_opening: bool) {
+        self.shared.is_opening.store(is_opening, Ordering::Relaxed);
+    }
+
     /// Returns the live nodes that are far slower than their peers.
     #[must_use]
     pub fn slow(&self) -> BTreeSet<NodeId> {
@@ -129,7 +135,7 @@ impl Node {
     }
 
     /// Returns the nodes that should not lead (see [`Node::should_lead`]), and the peers that are
-    /// stopping.
+    /// stopping or opening their replicas.
     #[must_use]
     pub fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         let me = (!self.should_lead()).then_some(self.id());

@@ -134,7 +134,8 @@ impl Peer {
             loop {
                 let asked = Instant::now();
                 let probe = control.call(Vec::new(), self.probe());
-                match timeout(probing.missed, probe).await {
+                let missed = self.failure_timeout(probing);
+                match timeout(missed, probe).await {
                     Ok(Ok(response)) => {
                         self.observed.locked().round_trips.record(asked.elapsed());
                         self.record_probe(&response, run);
@@ -145,10 +146,10 @@ impl Peer {
                     // The probe's timeout fired far too late, which means that our own process was
                     // paused. Don't mark the peer as dead: its response may have arrived and not
                     // been read yet.
-                    Err(_) if asked.elapsed() > probing.missed * 3 / 2 => {}
+                    Err(_) if asked.elapsed() > missed + probing.missed / 2 => {}
                     Err(_) => {
                         let heard = control.last_heard().max(appends.last_heard());
-                        if heard.elapsed() >= probing.missed {
+                        if heard.elapsed() >= missed {
                             return;
                         }
                     }

@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use tracing::{debug, info};
 
 use super::reachability::Reachability;
-use super::round_trips::RoundTrips;
+use super::round_trips::{EXTENSION_MAX, RoundTrips};
 use super::session::Session;
 use crate::environment::hooks::Hooks;
 use crate::environment::ticker::Ticker;
@@ -60,7 +60,7 @@ const CLOCK_JUMP_MS: i64 = 60 * 1000;
 pub(crate) struct Probing {
     /// The interval between probes.
     pub(crate) every: Duration,
-    /// A connected peer is considered dead after this much silence.
+    /// A connected peer is considered dead after this much silence, unless it is busy.
     pub(crate) missed: Duration,
     /// Makes the probes to all peers fire at the same moment, so that the process wakes only once.
     pub(crate) ticker: Ticker,
@@ -117,7 +117,7 @@ struct Observed {
     restarted: Option<Instant>,
     /// `None` until the peer reports it on the current connection.
     coalesces: Option<Coalescing>,
-    is_stopping: bool,
+    is_restarting: bool,
     pace: Pace,
     round_trips: RoundTrips,
     low_on_space: bool,
@@ -226,13 +226,23 @@ impl Peer {
     }
 
     /// Whether the peer reported a nearly full disk or a possibly skewed clock, or that it is slow
-    /// or stopping.
+    /// or restarting.
     pub(crate) fn is_unfit_to_lead(&self) -> bool {
         let observed = self.observed.locked();
         observed.low_on_space
             || observed.clock_in_doubt
-            || observed.is_stopping
+            || observed.is_restarting
             || observed.pace.is_slow
+    }
+
+    /// The silence after which the peer counts as dead. It is longer for a busy peer.
+    pub(super) fn failure_timeout(&self, probing: Probing) -> Duration {
+        let observed = self.observed.locked();
+        if observed.is_restarting {
+            probing.missed * EXTENSION_MAX
+        } else {
+            observed.round_trips.extend(probing.missed)
+        }
     }
 
     pub(crate) fn pace(&self) -> Pace {
@@ -285,7 +295,7 @@ impl Peer {
             (true, false) => Coalescing::Idle,
             (true, true) => Coalescing::All,
         });
-        self.observed.locked().is_stopping = reply.is_stopping;
+        self.observed.locked().is_restarting = reply.is_restarting;
         self.observed.locked().pace =
             Pace { stalled_percent: reply.stalled_percent, is_slow: reply.is_slow };
         if run.replace(reply.run).is_some_and(|before| before != reply.run) {
