@@ -48,6 +48,10 @@ pub struct Health {
     /// The brokers whose wall clock is more than an hour away from the time that a majority of the
     /// brokers agree on. These brokers use the agreed time instead of their own clock.
     pub clocks_off: Vec<BrokerId>,
+    /// The brokers that are far slower than their peers, and therefore give up their leaderships.
+    pub slow_brokers: Vec<BrokerId>,
+    /// How many leaderships are yet to return to a live preferred replica. They don't affect the status.
+    pub returning_leaders: u32,
     /// Pairs of brokers that can connect in only one direction.
     pub one_way_links: Vec<OneWayLink>,
     /// The total number of partitions.
@@ -157,6 +161,8 @@ impl Health {
             rebuild_after: health.rebuild_after_ms.map(Duration::from_millis),
             low_on_space: brokers(health.low_on_space_broker_ids),
             clocks_off: brokers(health.clock_off_broker_ids),
+            slow_brokers: brokers(health.slow_broker_ids),
+            returning_leaders: health.returning_leader_count,
             one_way_links: health.one_way_links.into_iter().map(OneWayLink::from).collect(),
             partitions: health.partitions,
             leaderless: partitions(&health.leaderless)?,

@@ -60,6 +60,16 @@ impl Admin {
         .await
     }
 
+    /// Ends the reservation of `broker`, if it has one, because it will not stop after all.
+    ///
+    /// # Errors
+    /// If the broker does not exist, or a live broker does not respond.
+    pub async fn release_stop(&self, broker: BrokerId) -> Result<(), Error> {
+        let request =
+            v1::CanStopRequest { broker_id: broker.0, release: true, ..Default::default() };
+        self.check_stop(request).await.map(drop)
+    }
+
     /// Like [`Admin::can_stop`], for all brokers of `rack` at once.
     ///
     /// # Errors

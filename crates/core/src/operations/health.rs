@@ -16,6 +16,7 @@ use super::replacement::with_replacements;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, Phase};
 use crate::replicas::availability::Availability;
+use crate::replicas::leaders;
 use crate::{Session, Tls, limits};
 
 /// The delay before the brokers are asked again about Raft groups that seem to be offline. A
@@ -219,6 +220,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         low_on_space_broker_ids: low,
         clock_off_broker_ids: off,
         slow_broker_ids: slow,
+        returning_leader_count: leaders::returning_count(cluster),
         one_way_links: one_way,
         awaited_brokers: problems.awaited,
         queue_warnings: problems.queue_warnings,

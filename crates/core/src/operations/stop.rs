@@ -17,7 +17,8 @@ impl Session {
         self.authorize(Operation::Describe, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
         let reservation = &self.core.stop_reservation;
-        if !self.may_forward() && request.reserve {
+        let is_change = request.reserve || request.release;
+        if !self.may_forward() && is_change {
             return Ok(reservation
                 .admit(&cluster, &request)
                 .map(|reason| reserved(&request, reason))
@@ -30,12 +31,15 @@ impl Session {
         }
         let caught_up = cluster.refresh().await;
         check_exists(&cluster, &request)?;
-        let refusal = match request.reserve {
-            true => reservation.reserve_everywhere(&cluster, &request).await?,
+        let refusal = match is_change {
+            true => reservation.admit_everywhere(&cluster, &request).await?,
             false => reservation.admit(&cluster, &request),
         };
         if let Some(reason) = refusal {
             return Ok(reserved(&request, reason));
+        }
+        if request.release {
+            return Ok(CanStopResponse::default());
         }
         let request = CanStopRequest { reserve: false, ..request };
         let found = check_everywhere(&cluster, &request, caught_up).await;
@@ -66,6 +70,7 @@ fn reserved(request: &CanStopRequest, reason: String) -> CanStopResponse {
         summary: format!("{} cannot stop while another broker is stopping", subject(request)),
         risks: vec![StopRisk { reason, ..StopRisk::default() }],
         risk_count: 1,
+        is_reserved: true,
         rack: request.rack.clone(),
         ..CanStopResponse::default()
     }
@@ -93,6 +98,7 @@ fn response(
         _ => format!("{subject} cannot stop: {risks} Raft groups would lose their majority"),
     };
     CanStopResponse {
+        is_reserved: false,
         can_stop: risks == 0,
         summary,
         risks: found.risks.iter().take(most).map(risk).collect(),

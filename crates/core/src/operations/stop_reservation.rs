@@ -18,16 +18,18 @@ use crate::replicas::quorums::{RESPONSE_TIMEOUT, stopping};
 /// How long a reservation lasts if its broker does not restart. A graceful stop takes less.
 const LASTS_FOR: Duration = Duration::from_secs(60);
 
-/// The end of the reason that another broker is given.
-const REASON: &str = "has reserved a stop, and has not restarted yet";
-
 /// The brokers that were told that they can stop, and when.
 #[derive(Debug, Default)]
 pub(crate) struct StopReservation(Mutex<Option<(BTreeSet<BrokerId>, Instant)>>);
 
 impl StopReservation {
-    /// Returns why another reservation stands in the way. Otherwise makes one here, if asked to.
+    /// Returns why another reservation stands in the way. Otherwise makes or ends one here, if
+    /// asked to.
     pub(super) fn admit(&self, cluster: &Cluster, request: &CanStopRequest) -> Option<String> {
+        if request.release {
+            self.release(&stopping(cluster, request));
+            return None;
+        }
         let machine = cluster.machine();
         let is_done = |id, since| {
             machine
@@ -35,11 +37,11 @@ impl StopReservation {
                 .is_none_or(|broker| cluster.node.has_restarted_since(broker.node(), since))
         };
         let holder = self.holder(stopping(cluster, request), request.reserve, is_done)?;
-        Some(format!("broker {holder} {REASON}"))
+        Some(format!("broker {holder} has reserved a stop, and has not restarted yet"))
     }
 
     /// Like [`Self::admit`], on every live broker.
-    pub(super) async fn reserve_everywhere(
+    pub(super) async fn admit_everywhere(
         &self,
         cluster: &Cluster,
         request: &CanStopRequest,
@@ -53,17 +55,23 @@ impl StopReservation {
                 let failed = |err| {
                     Error::new(
                         ErrorCode::BrokerNotAvailable,
-                        format!("cannot reserve the stop on broker {broker}: {err}"),
+                        format!("cannot update the stop reservation on broker {broker}: {err}"),
                     )
                 };
-                let risks = response.map_err(failed)?.risks;
-                risks.into_iter().map(|risk| risk.reason).find(|reason| reason.ends_with(REASON))
+                let mut response = response.map_err(failed)?;
+                response.risks.pop().filter(|_| response.is_reserved).map(|risk| risk.reason)
             };
             if refusal.is_some() {
                 return Ok(refusal);
             }
         }
         Ok(None)
+    }
+
+    fn release(&self, brokers: &BTreeSet<BrokerId>) {
+        if let Some((holders, _)) = &mut *self.0.locked() {
+            holders.retain(|holder| !brokers.contains(holder));
+        }
     }
 
     fn holder(
@@ -93,7 +101,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_reservation_ends_with_a_restart_or_after_a_minute() {
+    async fn a_reservation_ends_with_a_restart_a_release_or_after_a_minute() {
         let reservation = StopReservation::default();
         let reserve = |ids: &[u32], has_restarted| {
             reservation
@@ -105,5 +113,9 @@ mod tests {
         assert_eq!(reserve(&[1], false), Some(BrokerId(2)));
         tokio::time::advance(LASTS_FOR).await;
         assert_eq!(reserve(&[1], false), None);
+        for (released, holder) in [(2, Some(BrokerId(1))), (1, None)] {
+            reservation.release(&[BrokerId(released)].into());
+            assert_eq!(reserve(&[2], false), holder);
+        }
     }
 }

@@ -10,7 +10,6 @@ use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Leadership, RaftStatus, Role};
 use tidelog_state::metadata::{Command, LeaderReport};
-use tidelog_types::partitioner::partition_for_key;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::{mpsc, watch};
@@ -246,20 +245,14 @@ fn healthy_successor(
     live: &BTreeSet<NodeId>,
     unfit: &BTreeSet<NodeId>,
 ) -> Option<NodeId> {
-    replica.partition()?;
+    let partition = replica.partition()?;
     replica.leadership().filter(|now| now.role == Role::Leader && now.ready)?;
     let status = replica.raft_status()?;
-    let matched = |node: &NodeId| status.matched.get(node).copied().flatten();
     let could = |node: &&NodeId| live.contains(node) && !unfit.contains(node);
     if status.voters.iter().filter(could).count() <= status.voters.len() / 2 {
         return None;
     }
-    // Break ties differently for each partition, so that the leaderships spread.
-    let mut candidates = Vec::from_iter(status.voters.iter().filter(could));
-    let first = partition_for_key(&replica.group.to_bytes(), candidates.len() as u32);
-    candidates.rotate_left(first as usize);
-    let best = candidates.into_iter().max_by_key(|node| matched(node))?;
-    is_caught_up(&status, *best).then_some(*best)
+    partition.successors().iter().find(could).copied().filter(|best| is_caught_up(&status, *best))
 }
 
 /// Whether a node is close enough to the leader's log to take over immediately.
@@ -281,6 +274,17 @@ fn preferred_leader(
         .machine()
         .preferred_leader(replica.group, is_available)
         .filter(|node| *node != cluster.me)
+}
+
+/// How many leaderships, on all brokers, are yet to return to a live preferred replica.
+pub(crate) fn returning_count(cluster: &Cluster) -> u32 {
+    let (machine, live) = (cluster.machine(), cluster.node.live());
+    let returning = machine.live_partitions().filter(|(group, partition)| {
+        let preferred = machine.preferred_leader(*group, |node| live.contains(&node));
+        let can_lead = |node: &NodeId| live.contains(node) && partition.voters.contains(node);
+        preferred.filter(can_lead).zip(partition.leader).is_some_and(|(to, from)| to != from.node)
+    });
+    returning.count() as u32
 }
 
 /// The preferred leader, once it has been alive for a while, is healthy and has caught up.

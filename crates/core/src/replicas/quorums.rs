@@ -21,6 +21,9 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a leader checks its followers' progress until `REPLICATION_TIMEOUT` passes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Added to that interval for each Raft group, so that a large check leaves CPU time for clients.
+const POLL_INTERVAL_EACH: Duration = Duration::from_micros(100);
+
 /// How long another broker may take to check the Raft groups that it leads.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -120,7 +123,11 @@ async fn check_remote(
 /// Checks the Raft groups that this broker leads.
 pub(crate) async fn check_local(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> StopCheck {
     let (hosted, machine) = (cluster.hosted.all(), cluster.machine());
-    let groups = hosted.iter().map(|replica| replica.group).chain([RaftGroupId::METADATA]);
+    let groups = hosted
+        .iter()
+        .filter(|replica| replica.leads())
+        .map(|replica| replica.group)
+        .chain([RaftGroupId::METADATA]);
     let led = groups.filter_map(|group| {
         let status = status(cluster, group)?;
         // The broker to be stopped may be assigned a replica that is not a voter yet. Report on
@@ -153,7 +160,7 @@ pub(crate) async fn check_local(cluster: &Cluster, brokers: &BTreeSet<BrokerId>)
         if open.is_empty() || asked.elapsed() >= REPLICATION_TIMEOUT {
             return found;
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(POLL_INTERVAL + POLL_INTERVAL_EACH * open.len() as u32).await;
     }
 }
 

@@ -20,6 +20,12 @@ macro_rules! replica_methods {
             Ok(self.replica.transfer(to).await?)
         }
 
+        /// On the leader, returns the voters that could succeed it, best first.
+        #[must_use]
+        pub fn successors(&self) -> Vec<tidelog_types::NodeId> {
+            self.replica.successors()
+        }
+
         /// Makes one membership change towards `target`. Leader only. `term` is the term in which
         /// this node was elected, and the caller must have read `target` after that election. If
         /// this call is cancelled, the next call finishes the change.

@@ -136,8 +136,7 @@ impl Applier {
     fn apply_entry(&mut self, entry: &Entry) -> io::Result<Outcome> {
         let at = entry.position();
         if self.log.needs_checkpoint_at(at.index) {
-            let start =
-                Checkpoint { index: at.index, frontier: self.frontier, machine: self.encode() };
+            let start = Checkpoint { index: at.index, ..self.checkpoint() };
             self.log.put_checkpoint(start).map_err(io::Error::other)?;
         }
         if let EntryPayload::Membership(members) = &entry.payload {

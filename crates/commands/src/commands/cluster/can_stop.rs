@@ -37,6 +37,9 @@ pub(crate) struct CanStopArgs {
     /// If the broker can be stopped, refuse all others until it has restarted, for up to a minute
     #[arg(long, conflicts_with = "rack")]
     reserve: bool,
+    /// End the broker's reservation, and check nothing
+    #[arg(long, conflicts_with_all = ["rack", "reserve", "wait"])]
+    release: bool,
 }
 
 /// The result of the check.
@@ -56,6 +59,11 @@ struct Risk {
     reason: String,
 }
 
+#[derive(Debug, Serialize)]
+struct Released {
+    broker: u32,
+}
+
 fn name(partition: Option<&TopicPartition>) -> String {
     partition.map_or_else(|| METADATA.to_owned(), TopicPartition::to_string)
 }
@@ -65,6 +73,9 @@ fn format_risk(risk: &StopRisk) -> String {
 }
 
 pub(super) async fn run(globals: &Globals, args: &CanStopArgs) -> Result<ExitCode, Failure> {
+    if let Some(broker) = args.broker.filter(|_| args.release) {
+        return release(globals, broker).await;
+    }
     let response = poll(globals, args).await?;
     let risks = response.risks.into_iter();
     let check = StopCheck {
@@ -79,6 +90,13 @@ pub(super) async fn run(globals: &Globals, args: &CanStopArgs) -> Result<ExitCod
     };
     globals.output().item(KIND, &check, |_| check.page())?;
     Ok(if check.can_stop { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
+}
+
+async fn release(globals: &Globals, broker: u32) -> Result<ExitCode, Failure> {
+    connect(globals).await?.admin().release_stop(BrokerId(broker)).await?;
+    let page = Page::new().sentence(format!("broker {broker} no longer reserves a stop"));
+    globals.output().item("cluster.stop-released", &Released { broker }, |_| page)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn poll(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure> {

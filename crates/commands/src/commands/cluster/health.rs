@@ -34,6 +34,9 @@ pub(crate) struct HealthArgs {
     /// Keep checking, and exit with 0 once the cluster is healthy
     #[arg(long)]
     exit_when_healthy: bool,
+    /// Like --exit-when-healthy, but also wait until leaderships have returned to their preferred replicas
+    #[arg(long, conflicts_with = "exit_when_healthy")]
+    exit_when_balanced: bool,
 }
 
 /// The cluster's health, as one of its brokers sees it.
@@ -53,6 +56,9 @@ pub(crate) struct HealthView {
     rebuild_after_ms: Option<u64>,
     low_on_space: Vec<u32>,
     clocks_off: Vec<u32>,
+    slow_brokers: Vec<u32>,
+    /// How many leaderships are yet to return to their preferred replicas.
+    returning_leaders: u32,
     one_way_links: Vec<OneWayLink>,
     awaited_brokers: Vec<AwaitedBroker>,
     replacements: Vec<Replacement>,
@@ -93,7 +99,7 @@ struct Replacement {
 }
 
 pub(super) async fn run(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure> {
-    if args.watch || args.exit_when_healthy {
+    if args.watch || args.exit_when_healthy || args.exit_when_balanced {
         return watch(globals, args).await;
     }
     let health = fetch(&connect(globals).await?).await?;
@@ -107,11 +113,14 @@ async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure
     let mut interrupt = Interrupt::listen_with_stdout()?;
     let mut shown = None;
     let mut client = None;
+    let mut has_waited = false;
     loop {
         let health = refresh(globals, &mut client).await;
         let mut health = health.unwrap_or_else(|failure| HealthView::unreachable(&failure));
         let exit = health.exit();
-        let healthy = health.healthy;
+        let returning = health.returning_leaders;
+        let is_done =
+            health.healthy && (args.exit_when_healthy || args.exit_when_balanced && returning == 0);
         if shown.as_ref().is_none_or(|shown| !health.is_equivalent(shown)) {
             // Collecting the warnings connects to every broker, so only do it for a printed report.
             if let Some(client) = &client {
@@ -120,7 +129,12 @@ async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure
             health.print(globals.output())?;
             shown = Some(health);
         }
-        if healthy && args.exit_when_healthy {
+        if args.exit_when_balanced && returning > 0 && !std::mem::replace(&mut has_waited, true) {
+            eprintln!(
+                "waiting: leaderships are returning to their preferred replicas ({returning} left)"
+            );
+        }
+        if is_done {
             return Ok(ExitCode::SUCCESS);
         }
         if interrupt.race(sleep(POLL_INTERVAL)).await.is_none() {
@@ -176,6 +190,8 @@ impl From<Health> for HealthView {
             rebuild_after_ms: health.rebuild_after.map(|after| after.as_millis() as u64),
             low_on_space: health.low_on_space.into_iter().map(|broker| broker.0).collect(),
             clocks_off: health.clocks_off.into_iter().map(|broker| broker.0).collect(),
+            slow_brokers: health.slow_brokers.into_iter().map(|broker| broker.0).collect(),
+            returning_leaders: health.returning_leaders,
             one_way_links: links
                 .map(|link| OneWayLink { from: link.from.0, to: link.to.0 })
                 .collect(),
@@ -218,13 +234,14 @@ impl HealthView {
         self.warnings.extend(unreachable);
     }
 
-    /// Compares two reports, ignoring elapsed time, which broker responded, and its own warnings.
+    /// Compares two reports, ignoring progress, which broker responded, and its own warnings.
     fn is_equivalent(&self, other: &Self) -> bool {
         let without_timers = |view: &Self| Self {
             answered_by: None,
             warnings: Vec::new(),
             outages: view.outages.iter().map(Outage::without_timers).collect(),
             awaited_brokers: Vec::new(),
+            returning_leaders: 0,
             ..view.clone()
         };
         without_timers(self) == without_timers(other)

@@ -26,6 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The command stops waiting once the broker has been starting for this long, or the name in
 /// `--while-resolves` has not resolved for this long.
 const STREAK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the command waits for leaderships to return to the broker that restarted before. Without
+/// that wait, the last of three brokers would lead three quarters of the partitions.
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a DNS lookup may delay the next check.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -73,8 +76,10 @@ async fn wait(globals: &Globals, args: &PreStopArgs) -> Result<String, Failure> 
     let began = Instant::now();
     let (mut starting, mut deleted) = (Streak::default(), Streak::default());
     let mut printed = String::new();
+    let balance_until =
+        began + args.wait.map_or(BALANCE_TIMEOUT, |wait| BALANCE_TIMEOUT.min(wait / 4));
     loop {
-        let verdict = check(globals, BrokerId(args.broker)).await;
+        let verdict = check(globals, BrokerId(args.broker), balance_until).await;
         let is_stuck = starting.lasts(matches!(verdict, Verdict::Starting(_)));
         let reason = match verdict {
             Verdict::Stop(reason) => return Ok(reason),
@@ -99,10 +104,10 @@ async fn wait(globals: &Globals, args: &PreStopArgs) -> Result<String, Failure> 
 
 /// Reconnects, because only the first request of a client is certain to reach the local broker.
 /// Later ones may fail over to another broker, whose state says nothing about this one.
-async fn check(globals: &Globals, broker: BrokerId) -> Verdict {
+async fn check(globals: &Globals, broker: BrokerId, balance_until: Instant) -> Verdict {
     match connect(globals).await {
         Ok(client) => {
-            let verdict = check_member(&client.admin(), broker).await;
+            let verdict = check_member(&client.admin(), broker, balance_until).await;
             verdict.unwrap_or_else(|failure| Verdict::Wait(failure.to_string()))
         }
         Err(failure) if failure.is(ErrorCode::ClusterNotFormed) => {
@@ -118,14 +123,26 @@ async fn check(globals: &Globals, broker: BrokerId) -> Verdict {
     }
 }
 
-async fn check_member(admin: &Admin, broker: BrokerId) -> Result<Verdict, Failure> {
+async fn check_member(
+    admin: &Admin,
+    broker: BrokerId,
+    balance_until: Instant,
+) -> Result<Verdict, Failure> {
     if admin.cluster().await?.brokers.iter().all(|known| known.id != broker) {
         return Ok(Verdict::Stop(format!("broker {broker} is not a member of the cluster")));
     }
     match judge(admin, broker, admin.can_stop(broker).await?).await? {
+        Verdict::Stop(_) if is_balancing(admin).await? && Instant::now() < balance_until => {
+            Ok(Verdict::Wait("leaderships are returning to their preferred replicas".to_owned()))
+        }
         Verdict::Stop(_) => judge(admin, broker, admin.reserve_stop(broker).await?).await,
         verdict => Ok(verdict),
     }
+}
+
+async fn is_balancing(admin: &Admin) -> Result<bool, Failure> {
+    let health = admin.health().await?;
+    Ok(health.status == HealthStatus::Healthy && health.returning_leaders > 0)
 }
 
 async fn judge(admin: &Admin, broker: BrokerId, check: CanStop) -> Result<Verdict, Failure> {
