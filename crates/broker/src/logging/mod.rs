@@ -22,10 +22,10 @@ use tidelog_core::{LogFilter, WithTopicNames};
 
 /// The default log levels for noisy libraries. The HTTP/2 library logs every frame. openraft logs
 /// every message and warns about each unanswered one, which is thousands of lines a second when a
-/// broker with many partitions is down. Two of its modules log an error for each call to a replica
+/// broker with many partitions is down. Its `raft` module logs an error for each call to a replica
 /// that is stopping, although the caller handles that error.
-const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,\
-    openraft::raft::stream_append=off,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,sled=warn";
+const QUIET: &str = "openraft=error,openraft::raft=off,\
+    h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,sled=warn";
 
 /// Installs the global logger, which writes to stderr, and calls [`report_panics`]. Returns a handle
 /// that changes the log filter.
@@ -117,6 +117,7 @@ mod tests {
             assert!(
                 !tracing::enabled!(target: "openraft::raft::raft_inner", tracing::Level::ERROR)
             );
+            assert!(!tracing::enabled!(target: "openraft::raft", tracing::Level::ERROR));
             assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));
         });
     }
