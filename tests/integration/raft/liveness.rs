@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tidelog_raft::{Bootstrap, PartitionConfig};
 use tidelog_types::{LogIndex, NodeId, Offset, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, TIMEOUT, until};
+use crate::cluster::{Cluster, TIMEOUT, Timings, until};
 use crate::quiescence::{LONG, sleeps, terms};
 
 /// More Raft groups than a node has recovery slots.
@@ -123,6 +124,55 @@ async fn a_follower_that_has_had_no_request_since_its_restart_can_take_over() {
     sleeps(&cluster).await;
     cluster.partition(leader).transfer_leader(followers[1]).await.unwrap();
     assert_eq!(cluster.leader().await, followers[1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_proposals_are_stuck_must_send_its_own_heartbeats() {
+    let (cluster, leader, followers) = settled().await;
+    followers.iter().for_each(|follower| cluster.valve(*follower).hold());
+    let _first = cluster.enqueue(leader, 1).await;
+    let last = || cluster.partition(followers[0]).raft_status().last;
+    until("the entry is proposed", || last() > cluster.partition(leader).raft_status().committed)
+        .await;
+    let _second = cluster.enqueue(leader, 2).await;
+    let before = heartbeats(&cluster, leader);
+    until("the leader has left the list", || heartbeats(&cluster, leader) > before + 2).await;
+    followers.iter().for_each(|follower| cluster.valve(*follower).release());
+}
+
+/// Nodes that start together all campaign, so a late one can depose the winner and then lose.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn competing_first_elections_need_no_election_timeout() {
+    join_all((0..10).map(async |_| {
+        let cluster = Cluster::simulated(5, Timings::Patient).await;
+        assert_eq!(cluster.produce(0, &["record 0".to_owned()]).await, Offset(0));
+    }))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_unfit_to_lead_until_it_has_opened_its_replicas() {
+    let (cluster, leader, followers) = settled().await;
+    let is_unfit = || cluster.running[&leader].node.unfit_to_lead().contains(&followers[0]);
+    for is_opening in [true, false] {
+        cluster.running[&followers[0]].node.set_opening(is_opening);
+        until("the leader knows", || is_unfit() == is_opening).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_flushes_take_a_second_is_slow() {
+    let (cluster, leader, followers) = settled().await;
+    let valve = cluster.valve(followers[0]);
+    valve.hold();
+    let mut sequences = 1..100;
+    while !cluster.running[&leader].node.slow().contains(&followers[0]) {
+        cluster.produce(sequences.next().expect("the node is slow"), &["record".to_owned()]).await;
+        sleep(Duration::from_secs(1)).await;
+        valve.let_through();
+    }
+    assert!(cluster.running[&leader].node.unfit_to_lead().contains(&followers[0]));
+    valve.release();
 }
 
 fn many() -> impl Iterator<Item = RaftGroupId> {

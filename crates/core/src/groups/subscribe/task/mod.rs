@@ -15,7 +15,7 @@ use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::subscribe_response::Response as ResponseBody;
 use tidelog_proto::v1::{
     AssignedPartition, Error, HeartbeatResponse, SubscribeAssignment, SubscribeOpen,
-    SubscribeOpened, SubscribeRequest, SubscribeResponse, TopicPartition,
+    SubscribeOpened, SubscribeRequest, TopicPartition,
 };
 use tidelog_types::ErrorCode;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
