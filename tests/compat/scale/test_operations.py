@@ -27,6 +27,10 @@ def test_only_one_broker_is_told_that_it_can_stop(start):
     cluster.start(first)
     cluster.cli.run("cluster", "can-stop", first % 3 + 1, "--reserve", "--wait", "30s")
     assert not cluster.cli.succeeds("cluster", "can-stop", first)
+    cluster.cli.run("cluster", "can-stop", first % 3 + 1, "--release")
+    cluster.cli.run("cluster", "can-stop", first, "--wait", "20s")
+    cluster.cli.run("cluster", "health", "--exit-when-balanced")
+    wait_until(lambda: cluster.metric("tidelog_partitions_led", first) == 1, "its leadership", 3)
 
 
 def test_a_clean_restart_reads_no_entries_and_serves_no_corruption(start):
@@ -43,7 +47,7 @@ def test_a_clean_restart_reads_no_entries_and_serves_no_corruption(start):
         file.write(b"corrupt")
     cluster.start(1)
     cluster.wait_until_healthy()
-    assert cluster.brokers[1].bytes_read() < 8 << 20
+    assert cluster.brokers[1].bytes_read() < 4 << 20
     with Connection(cluster.bootstrap) as client:
         assert produced(client.call(frame)) == (0, 399), "the producers were not restored"
     consume = ["consume", "orders", "-p", 0, "--timeout", "5s", "--from"]

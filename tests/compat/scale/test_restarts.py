@@ -3,8 +3,9 @@
 import os
 import struct
 import time
-from contextlib import closing
-from threading import Event, Lock, Thread
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection
+from threading import Event, Thread
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -29,7 +30,7 @@ class LiveTopic:
         self._config = {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
         self._producer = Producer({**self._config, "enable.idempotence": True})
         self._stopped = Event()
-        self.pause = Lock()
+        self._is_paused = False
         self._acks = []
         self._reported = self._sent = 0
         self._thread = Thread(target=self._write)
@@ -38,13 +39,19 @@ class LiveTopic:
     def _write(self):
         while not self._stopped.wait(0.02):
             partition = self._sent % LIVE_PARTITIONS
-            if not self.pause.locked():
+            if not self._is_paused:
                 self._producer.produce("live", str(self._sent), None, partition, self._record)
                 self._sent += 1
             self._producer.poll(0)
 
     def _record(self, error, message):
         self._acks.append((int(message.value()), message.latency(), error))
+
+    @contextmanager
+    def paused(self):
+        self._is_paused = True
+        yield
+        self._is_paused = False
 
     def slowest_ack(self):
         """Waits for the records sent so far, and covers those since the last call."""
@@ -83,19 +90,25 @@ def wait_for_partitions(cluster, broker, holds):
     wait_until(check, holds.__name__, 600)
 
 
-def is_in_sync(partition):
-    return partition.leader > 0 and len(partition.isrs) == 3
-
-
 def is_balanced(partition):
-    return is_in_sync(partition) and partition.leader == partition.replicas[0]
+    return len(partition.isrs) == 3 and partition.leader == partition.replicas[0]
+
+
+def readiness(cluster, broker):
+    connection = HTTPConnection(cluster.listeners["http"][broker], timeout=10)
+    with closing(connection), suppress(ConnectionError):
+        connection.request("GET", "/readyz")
+        return connection.getresponse().read().decode()
+    return ""
 
 
 def bring_back(cluster, broker):
     cluster.start(broker)
-    wait_for_partitions(cluster, broker % 3 + 1, is_in_sync)
     if not isinstance(cluster, Kafka):
-        cluster.cli.run("cluster", "health", "--exit-when-healthy")
+        wait_until(lambda: "has opened" in readiness(cluster, broker), "progress in /readyz")
+    wait_for_partitions(cluster, broker % 3 + 1, is_balanced)
+    if not isinstance(cluster, Kafka):
+        cluster.cli.run("cluster", "health", "--exit-when-balanced")
 
 
 def poll_offsets(cluster):
@@ -131,7 +144,8 @@ class PromptKafka(Kafka):
 @pytest.fixture
 def crowded(pytestconfig, installed, start, stack, tmp_path):
     if pytestconfig.getoption("against") == "kafka":
-        cluster = stack.enter_context(PromptKafka(tmp_path, installed.java("kafka4")))
+        java = installed.java("kafka4", flags=["-Xms2g", "-Xmx2g", "-XX:MaxGCPauseMillis=20"])
+        cluster = stack.enter_context(PromptKafka(tmp_path, java))
     else:
         cluster = start(size=3, listeners=[])
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
@@ -145,23 +159,23 @@ def crowded(pytestconfig, installed, start, stack, tmp_path):
 def test_restarts(crowded, stack, report):
     cluster = crowded
     live = stack.enter_context(closing(LiveTopic(cluster)))
-    time.sleep(10)
+    # Tidelog's scrubber reads the new logs, and Kafka's JVM warms up.
+    time.sleep(40)
     live.slowest_ack()
     # The live topic's own cost would hide the differences.
-    with live.pause:
-        report(f"idle: {cpu_percent(cluster)}")
+    with live.paused():
         report(f"offsets polled: {cpu_percent(cluster, poll_offsets)}")
+        report(f"idle: {cpu_percent(cluster)}")
     time.sleep(2)
 
     cluster.brokers[3].kill()
     began = time.monotonic()
     wait_for_partitions(cluster, 1, lambda partition: partition.leader in (1, 2))
     report(f"kill: all have leaders after {time.monotonic() - began:.0f} s, {live.slowest_ack()}")
-    with live.pause:
+    with live.paused():
         report(f"a broker down: {cpu_percent(cluster)}")
     began = time.monotonic()
     bring_back(cluster, 3)
-    wait_for_partitions(cluster, 1, is_balanced)
     report(f"return: balanced after {time.monotonic() - began:.0f} s, {live.slowest_ack()}")
 
     for broker in cluster.ids:
@@ -172,9 +186,10 @@ def test_restarts(crowded, stack, report):
         stopped = time.monotonic() - began
         bring_back(cluster, broker)
         report(f"rolling restart: broker {broker} stopped in {stopped:.0f} s, {live.slowest_ack()}")
-    wait_for_partitions(cluster, 1, is_balanced)
-    report(f"until balanced again: {live.slowest_ack()}")
     live.audit()
+    if not isinstance(cluster, Kafka):
+        deaths = [b.stderr().count("broker is down or unreach") for b in cluster.brokers.values()]
+        assert deaths == [3, 3, 2], "a running broker was declared dead"
 
 
 @pytest.mark.tidelog_only

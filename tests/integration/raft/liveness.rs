@@ -65,6 +65,7 @@ async fn late_confirmations_stop_a_leader_from_serving_but_start_no_heartbeats()
     let (cluster, leader, _) = settled().await;
     let before = heartbeats(&cluster, leader);
     cluster.silence(leader);
+    // These nodes detect no silence, so the idle leader takes its peers to be busy for 8 s.
     until("the leader stops serving", || !cluster.partition(leader).leadership().borrow().ready)
         .await;
     assert_eq!(heartbeats(&cluster, leader), before);

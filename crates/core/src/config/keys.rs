@@ -344,7 +344,7 @@ keys! {
     "raft.probe": Span = raft.probe in "10ms" to "10s";
     "How often this broker pings every other broker to check that it is alive. A short interval costs CPU. A long one delays the detection of a dead broker."
     "raft.probe_missed": Span = raft.probe_missed in "50ms" to "60s";
-    "How long a broker may fail to answer the pings of `raft.probe` before it is considered dead. If this is too short, an overloaded broker loses its leaderships. If it is too long, failover from a frozen broker is slow."
+    "How long a broker may fail to answer the pings of `raft.probe` before it is considered dead. A broker that is restarting, or has recently answered slowly, gets up to three times as long. If this is too short, an overloaded broker loses its leaderships. If it is too long, failover from a frozen broker is slow."
     "raft.sleep_after": Span = raft.sleep_after in "0ms" to "1h";
     "How long a partition must go without writes to count as idle. An idle partition sends nothing to a replica that is not running. With `0ms`, no partition is idle, and each sends its own heartbeats instead of sharing the broker's, which costs far more CPU."
     "storage.flush_threads": u32 = storage.flush_threads in "1" to "64";

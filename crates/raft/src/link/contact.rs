@@ -145,11 +145,14 @@ impl Contact {
         is_member: impl Fn(&NodeId) -> bool,
     ) {
         let mut state = self.state.locked();
+        let count = state.members.len();
         if std::mem::replace(&mut state.led_term, led_term) != led_term {
             state.members.clear();
         }
         state.members.retain(|node, _| is_member(node));
-        self.changed.notify_waiters();
+        if state.members.len() < count {
+            self.changed.notify_waiters();
+        }
     }
 
     pub(crate) fn member(&self, node: NodeId) -> Member {
@@ -176,8 +179,16 @@ impl Contact {
         member.standing != before
     }
 
-    pub(crate) fn record_failed_append(&self, node: NodeId) {
-        self.state.locked().members.entry(node).or_default().failed = Some(Instant::now());
+    /// A new leader presumes that a restarting node lacks the replica, until that node responds to a list.
+    pub(crate) fn record_failed_append(&self, node: NodeId, is_restarting: bool) {
+        let mut state = self.state.locked();
+        let member = state.members.entry(node).or_default();
+        if member.failed.replace(Instant::now()).is_none()
+            && is_restarting
+            && member.standing == Standing::Uncovered
+        {
+            member.standing = Standing::Absent;
+        }
         self.recheck.notify_one();
     }
 

@@ -73,6 +73,14 @@ impl HeartbeatTracker {
         list.holds_at == Some(self.change_count())
     }
 
+    /// Whether `time` belongs to the last list that `leader` has sent.
+    pub(crate) fn is_latest(&self, leader: NodeId, time: &ListTime) -> bool {
+        self.received
+            .read_locked()
+            .get(&leader)
+            .is_some_and(|list| Arc::ptr_eq(&list.time.0, &time.0))
+    }
+
     /// Sets the lagging voters of the Raft groups that this node leads.
     pub(crate) fn set_own_lagging(&self, lagging: Lagging) {
         *self.own_lagging.write_locked() = lagging;
@@ -118,6 +126,7 @@ mod tests {
         let [old, new] = [1, 2].map(|id| receive(&tracker, leader, id));
         advance(Duration::from_secs(1)).await;
         assert!(tracker.repeat_list(leader, 2) && !tracker.repeat_list(leader, 1));
+        assert!(tracker.is_latest(leader, &new) && !tracker.is_latest(leader, &old));
         assert_eq!([old, new].map(|time| time.get().elapsed().as_secs()), [1, 0]);
         tracker.record_change();
         assert!(!tracker.repeat_list(leader, 2));

@@ -135,7 +135,7 @@ impl Link {
 
     pub(super) fn record_failure(&self) {
         if matches!(self.lane, Lane::Appends) {
-            self.contact.record_failed_append(self.peer.node());
+            self.contact.record_failed_append(self.peer.node(), self.peer.is_restarting());
         }
     }
 

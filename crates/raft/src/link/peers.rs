@@ -149,7 +149,7 @@ impl Peers {
     /// out slightly before this node does, and this node should then be ready to vote for it.
     pub(crate) fn has_lost(self: &Arc<Self>, leader: NodeId, heard: Option<Instant>) -> bool {
         let peer = self.get(leader);
-        peer.is_gone(heard, (peer.failure_timeout(self.probing) / 2).max(self.probing.every * 2))
+        peer.is_gone(heard, (peer.extend(self.probing.missed) / 2).max(self.probing.every * 2))
     }
 
     /// Asks `voter` to start an election. Returns whether it was reachable and agreed.

@@ -9,7 +9,7 @@ const SAMPLES: usize = 16;
 /// A peer may be silent for this many times its slowest recent response.
 const SILENCE_FACTOR: u32 = 4;
 
-/// How many times the failure timeout a busy peer may be silent at most.
+/// The largest factor by which a timeout is extended.
 pub(super) const EXTENSION_MAX: u32 = 3;
 
 /// The round trips of the latest probes.
@@ -27,7 +27,7 @@ impl RoundTrips {
         self.0.iter().min().copied()
     }
 
-    /// Extends the failure timeout while either node is busy, because a failover would add load.
+    /// Extends a timeout while either node is busy, because a failover or a retry would add load.
     pub(super) fn extend(&self, timeout: Duration) -> Duration {
         let longest = self.0.iter().max().copied().unwrap_or_default();
         (longest * SILENCE_FACTOR).clamp(timeout, timeout * EXTENSION_MAX)

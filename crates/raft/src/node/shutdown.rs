@@ -17,6 +17,9 @@ use crate::replica::Replica;
 /// How many replicas hand over or stop at once.
 const CONCURRENCY_MAX: usize = 64;
 
+/// The time that the transfers leave for stopping each replica.
+const STOP_TIME_EACH: Duration = Duration::from_micros(400);
+
 /// An active segment of this size is closed, so that the next start need not read it. Reading a
 /// smaller one costs less than the fsyncs that close it.
 const SEALED_BYTES_MIN: u64 = 1 << 20;
@@ -42,8 +45,10 @@ impl Node {
             replica.log.roll_below(Offset(u64::MAX));
         }
         let after = |share: f64| begun + within.min(TIMEOUT_MAX).mul_f64(share);
+        let stop_time = STOP_TIME_EACH * replicas.len() as u32;
+        let stop_share = stop_time.div_duration_f64(within.max(STOP_TIME_EACH)).clamp(0.3, 0.7);
         let orderly = async {
-            self.hand_over_all(&replicas, after(0.7)).await;
+            self.hand_over_all(&replicas, after(1.0 - stop_share)).await;
             stream::iter(replicas.iter().rev())
                 .for_each_concurrent(CONCURRENCY_MAX, |replica| {
                     self.stop_and_seal(replica, after(0.85))
@@ -62,7 +67,9 @@ impl Node {
         if is_orderly {
             self.record_clean_shutdown(logs).await;
         } else {
-            warn!("shutdown timed out before all leaderships were transferred");
+            warn!(
+                "shutdown timed out before all leaderships were transferred and all replicas had stopped"
+            );
             tokio::spawn(join_all(replicas.iter().map(|replica| replica.stop())));
         }
     }

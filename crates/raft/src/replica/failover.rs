@@ -219,12 +219,13 @@ impl Replica {
                 *voter == self.me || (Some(*voter) != gone && live.contains(voter))
             }));
         // Older versions take turns in id order, and all voters must agree on the order.
-        if self
-            .failover
-            .peers
-            .coalescing_support()
-            .values()
-            .all(|support| *support == Coalescing::All)
+        if gone.is_some()
+            && self
+                .failover
+                .peers
+                .coalescing_support()
+                .values()
+                .all(|support| *support == Coalescing::All)
         {
             rotate(&mut in_line, self.group);
         }
@@ -261,7 +262,10 @@ impl Replica {
         let Some(rank) = self.rank() else { return };
         let mut until = Instant::now() + FAILOVER_MAX;
         let (mut wait, mut pause) = (step * rank, BACKOFF_MIN);
+        let mut _timer_pause;
         loop {
+            // The election timers of thousands of unused partitions would all bypass the slots.
+            _timer_pause = (!self.has_clients()).then(|| self.election_timer.pause());
             tokio::select! {
                 () = sleep(wait) => {}
                 () = self.failover.retry.notified() => {
@@ -355,7 +359,7 @@ impl Replica {
     ) -> Option<VoteReply> {
         let peer = self.failover.peers.get(voter);
         let ask = RequestBody::PreVote(wire::vote_request_out(candidacy));
-        match peer.call(self.group.to_bytes().to_vec(), ask, PRE_VOTE_TIMEOUT).await? {
+        match peer.call(self.group.to_bytes().to_vec(), ask, peer.extend(PRE_VOTE_TIMEOUT)).await? {
             ResponseBody::Vote(reply) => Some(reply),
             _ => None,
         }

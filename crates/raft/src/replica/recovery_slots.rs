@@ -77,7 +77,11 @@ impl Replica {
         Reverse((self.is_internal(), self.liveness.contact.wanted()))
     }
 
-    pub(super) fn is_internal(&self) -> bool {
+    pub(super) fn has_clients(&self) -> bool {
+        self.is_internal() || self.liveness.contact.wanted().is_some()
+    }
+
+    fn is_internal(&self) -> bool {
         self.group == RaftGroupId::METADATA || self.group.topic == TopicId::CONSUMER_GROUPS
     }
 }

@@ -51,8 +51,7 @@ impl Replica {
     }
 
     async fn transfer_now(&self, to: NodeId) -> Result<(), Rejected> {
-        let has_clients = self.is_internal() || self.liveness.contact.wanted().is_some();
-        let within = if has_clients { TRANSFER_TIMEOUT } else { UNUSED_TRANSFER_TIMEOUT };
+        let within = if self.has_clients() { TRANSFER_TIMEOUT } else { UNUSED_TRANSFER_TIMEOUT };
         let before = *self.leadership.borrow();
         if before.role != Role::Leader {
             return Err(Rejected::NotLeader(before.leader));

@@ -134,7 +134,7 @@ impl Peer {
             loop {
                 let asked = Instant::now();
                 let probe = control.call(Vec::new(), self.probe());
-                let missed = self.failure_timeout(probing);
+                let missed = self.extend(probing.missed);
                 match timeout(missed, probe).await {
                     Ok(Ok(response)) => {
                         self.observed.locked().round_trips.record(asked.elapsed());

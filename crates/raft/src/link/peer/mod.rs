@@ -235,13 +235,17 @@ impl Peer {
             || observed.pace.is_slow
     }
 
-    /// The silence after which the peer counts as dead. It is longer for a busy peer.
-    pub(super) fn failure_timeout(&self, probing: Probing) -> Duration {
+    pub(super) fn is_restarting(&self) -> bool {
+        self.observed.locked().is_restarting
+    }
+
+    /// Extends a timeout for the peer's response while the peer is busy.
+    pub(crate) fn extend(&self, timeout: Duration) -> Duration {
         let observed = self.observed.locked();
         if observed.is_restarting {
-            probing.missed * EXTENSION_MAX
+            timeout * EXTENSION_MAX
         } else {
-            observed.round_trips.extend(probing.missed)
+            observed.round_trips.extend(timeout)
         }
     }
 

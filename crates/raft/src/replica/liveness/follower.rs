@@ -18,7 +18,9 @@ impl Replica {
         let is_confirmed =
             (now.leader, now.term) == (Some(claim.leader), claim.term) && self.is_current(last);
         self.liveness.contact.record_claim(Claim { is_confirmed, ..claim });
-        self.check_timers();
+        if !self.liveness.is_quiet() {
+            self.check_timers();
+        }
         if is_confirmed { Verdict::Confirmed } else { Verdict::Behind }
     }
 

@@ -92,7 +92,9 @@ impl Replica {
             let replica = Arc::clone(self);
             tokio::spawn(async move { replica.in_slot(replica.catch_up(term, node)).await });
         }
-        self.check_timers();
+        if has_changed || !self.liveness.is_quiet() {
+            self.check_timers();
+        }
     }
 
     /// Resumes replication to `node`. A long catch-up continues after this returns.

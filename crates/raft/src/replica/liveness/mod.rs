@@ -43,6 +43,10 @@ use crate::store::log_store::DiskWait;
 /// start the leader's timer before [`QUORUM_SILENCE_MAX`].
 pub(crate) const LATE_AFTER: Duration = Duration::from_millis(1_250);
 
+/// How many times longer an idle Raft group waits for a live node's late coalesced heartbeat, or for the
+/// response to one. Waking thousands of them would delay the next heartbeat even more.
+const IDLE_PATIENCE: u32 = 4;
+
 /// How long a deposed leader and its followers wait for a successor, before they start a failover.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -99,6 +103,15 @@ impl Liveness {
         Self { contact, tracker, disk_wait, peers, applied, unlisted_since, lease, commits }
     }
 
+    /// Whether no timer runs, so that a further claim or confirmation changes nothing.
+    fn is_quiet(&self) -> bool {
+        matches!(
+            *self.applied.locked(),
+            Coverage::Following
+                | Coverage::Leading { quorum: Confirmation::Fresh, sends_heartbeats: false }
+        )
+    }
+
     /// Records what the timers have been set for.
     pub(super) fn set_applied(&self, coverage: Coverage) {
         if std::mem::replace(&mut *self.applied.locked(), coverage) != coverage {
@@ -111,8 +124,11 @@ impl Liveness {
             return latest(&raft.metrics(), |metrics| self.assess_leader(metrics));
         }
         let claim = self.contact.claim(now.term);
-        let is_listed =
-            claim.is_some_and(|claim| claim.time.get().elapsed() < election_timeout(raft));
+        let is_listed = claim.is_some_and(|claim| {
+            let is_latest = || self.tracker.is_latest(claim.leader, &claim.time);
+            self.discounted(claim.time.get().elapsed(), claim.leader, is_latest)
+                < election_timeout(raft)
+        });
         let coverage = if is_listed { Coverage::Following } else { Coverage::Unlisted };
         Assessment { coverage, quorum_silence: Duration::MAX, member_silence: None }
     }
@@ -146,11 +162,28 @@ impl Liveness {
     /// The age of the last coalesced heartbeat that a majority of `voters` has confirmed.
     fn majority_silence(&self, voters: &BTreeSet<NodeId>, me: NodeId) -> Duration {
         let age = |voter: &NodeId| {
-            if *voter == me { Duration::ZERO } else { self.confirmation_age(*voter) }
+            let is_latest = || self.contact.member(*voter).standing == Standing::Current;
+            if *voter == me {
+                Duration::ZERO
+            } else {
+                self.discounted(self.confirmation_age(*voter), *voter, is_latest)
+            }
         };
         let mut ages = Vec::from_iter(voters.iter().map(age));
         ages.sort_unstable();
         ages.get(voters.len() / 2).copied().unwrap_or(Duration::MAX)
+    }
+
+    /// Applies [`IDLE_PATIENCE`] to the `age` of a claim or confirmation that `node` has not withdrawn.
+    fn discounted(
+        &self,
+        age: Duration,
+        node: NodeId,
+        is_latest: impl FnOnce() -> bool,
+    ) -> Duration {
+        let is_patient =
+            age >= LATE_AFTER && self.contact.is_idle() && self.peers.is_live(node) && is_latest();
+        if is_patient { age / IDLE_PATIENCE } else { age }
     }
 
     fn confirmation_age(&self, node: NodeId) -> Duration {
@@ -206,15 +239,10 @@ impl Replica {
     }
 
     pub(crate) fn is_quiesced(&self) -> bool {
-        let coverage = *self.liveness.applied.locked();
-        let is_quiet = match coverage {
-            Coverage::Unlisted => false,
-            Coverage::Following => self.confirmed_claim().is_some(),
-            Coverage::Leading { quorum, sends_heartbeats } => {
-                quorum == Confirmation::Fresh && !sends_heartbeats
-            }
-        };
-        is_quiet && self.liveness.contact.is_idle()
+        let follows = *self.liveness.applied.locked() == Coverage::Following;
+        self.liveness.is_quiet()
+            && (!follows || self.confirmed_claim().is_some())
+            && self.liveness.contact.is_idle()
     }
 }
 
