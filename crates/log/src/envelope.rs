@@ -367,6 +367,16 @@ fn read_parts(reader: &mut Reader<'_>, count: u16) -> (Parts, u64) {
     (parts, total)
 }
 
+/// Where each part begins in its entry, according to an envelope that may be corrupt.
+pub(crate) fn part_starts(envelope: &[u8]) -> impl Iterator<Item = usize> {
+    let (fixed, table) = envelope.split_at_checked(ENVELOPE_BYTES_MIN).unwrap_or_default();
+    let count = fixed.get(10..).map_or(0, |count| Reader::new(count).u16());
+    let sizes = table.chunks_exact(8).take(count.into()).map(|row| Reader::new(row).u32() as usize);
+    sizes.scan(envelope.len(), |next, bytes| {
+        Some(std::mem::replace(next, next.saturating_add(bytes)))
+    })
+}
+
 /// Whether the index and the offset after this entry can be computed without overflow.
 fn is_in_range(index: LogIndex, base_offset: Offset, offsets_taken: u32) -> bool {
     let next_offset = base_offset.0.checked_add(u64::from(offsets_taken));

@@ -47,7 +47,7 @@ def test_a_clean_restart_reads_no_entries_and_serves_no_corruption(start):
         file.write(b"corrupt")
     cluster.start(1)
     cluster.wait_until_healthy()
-    assert cluster.brokers[1].bytes_read() < 4 << 20
+    assert cluster.brokers[1].bytes_read() < 2 << 20
     with Connection(cluster.bootstrap) as client:
         assert produced(client.call(frame)) == (0, 399), "the producers were not restored"
     consume = ["consume", "orders", "-p", 0, "--timeout", "5s", "--from"]

@@ -12,6 +12,9 @@ use crate::error::Error;
 use crate::log_tail::LogTail;
 use crate::segment::{CHUNK_BYTES, Scanned, Scanner, Segment, SegmentSlice};
 
+/// The size of a read that looks only for entry headers.
+const PEEK_BYTES: usize = 8 * 1024;
+
 /// The maximum size of one read during a scan, however much the caller asks for.
 pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -98,8 +101,22 @@ impl Log {
         Ok(Some(entry.envelope.header.position))
     }
 
-    /// Reads an entry from disk, and returns it with its segment. Blocks.
-    pub(super) fn find(&self, index: LogIndex) -> Result<(Arc<Segment>, Scanned), Error> {
+    /// The term and index of a retained entry. Unlike [`Log::position_of`], this neither reads nor
+    /// verifies the entry's body. May block.
+    pub fn peek_position(&self, index: LogIndex) -> Result<LogPosition, Error> {
+        if let Some(entry) =
+            self.in_memory(index..index.next(), 0).and_then(|mut cached| cached.pop())
+        {
+            return Ok(entry.header.position);
+        }
+        self.retry_gone(|| {
+            let (segment, mut scanner) = self.seek_entry(index, PEEK_BYTES)?;
+            let position = segment.peek(&mut scanner)?.position;
+            if position.index == index { Ok(position) } else { Err(Error::Gone { index }) }
+        })
+    }
+
+    fn seek_entry(&self, index: LogIndex, chunk: usize) -> Result<(Arc<Segment>, Scanner), Error> {
         let segment = {
             let state = self.state();
             let first = state.first_index();
@@ -107,8 +124,14 @@ impl Log {
             Arc::clone(&state.segments[at])
         };
         self.touch(&segment);
-        let mut scanner = segment.seek(CHUNK_BYTES, |points| points.by_index(index))?;
+        let mut scanner = segment.seek(chunk, |points| points.by_index(index))?;
         segment.skip_to(&mut scanner, index)?;
+        Ok((segment, scanner))
+    }
+
+    /// Reads an entry from disk, and returns it with its segment. Blocks.
+    pub(super) fn find(&self, index: LogIndex) -> Result<(Arc<Segment>, Scanned), Error> {
+        let (segment, mut scanner) = self.seek_entry(index, CHUNK_BYTES)?;
         match segment.next(&mut scanner)? {
             Some(entry) if entry.envelope.header.position.index == index => Ok((segment, entry)),
             _ => Err(Error::Gone { index }),
@@ -197,10 +220,7 @@ impl Log {
             let at = state.segment_of(index).ok_or(Error::Purged { index, first })?;
             (Arc::clone(&state.segments[at]), end)
         };
-        // A starting replica looks up single entries, to find where each term begins.
-        let is_single = range.start.next() == end;
-        let chunk =
-            if is_single { CHUNK_BYTES } else { bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX) };
+        let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
         let mut scanner = segment.seek(chunk, |points| points.by_index(range.start))?;
         segment.skip_to(&mut scanner, range.start)?;
         let mut budget = ByteBudget(bytes_max);

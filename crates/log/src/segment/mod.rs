@@ -327,6 +327,14 @@ impl Segment {
         scanner.next().map_err(|err| self.failed(scanner, err))
     }
 
+    /// The header of a scan's next entry, which has its own checksum.
+    pub(crate) fn peek(&self, scanner: &mut Scanner) -> Result<Header, Error> {
+        scanner
+            .envelope()
+            .map(|(envelope, _)| envelope.header)
+            .map_err(|err| self.failed(scanner, err))
+    }
+
     /// Advances a scan to the entry `index`, skipping any corruption before it.
     pub(crate) fn skip_to(&self, scanner: &mut Scanner, index: LogIndex) -> Result<(), Error> {
         scanner.skip_to(index).map_err(|err| self.failed(scanner, err))

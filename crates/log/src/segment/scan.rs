@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
-use tidelog_types::batch::Info;
+use tidelog_types::batch::{CRC_FROM, Info};
 use tidelog_types::{LogIndex, Timestamp};
 
 use super::newest_in_batch;
@@ -159,14 +159,41 @@ impl Scanner {
         Ok(found.map(|(position, _)| position).inspect(|position| self.position = *position))
     }
 
-    fn envelope(&mut self) -> Result<(Envelope, Extent), ScanError> {
-        let (extent, bytes) = self.entry()?;
+    /// Reads and verifies the envelope at the current position.
+    pub(super) fn envelope(&mut self) -> Result<(Envelope, Extent), ScanError> {
+        let extent = self.extent()?;
+        // A scan with small reads wants no bodies.
+        let is_sparse =
+            self.chunk_bytes < super::CHUNK_BYTES && extent.bytes() > super::CHUNK_BYTES;
+        let bytes =
+            if is_sparse { self.headers(extent)? } else { self.window(extent.padded() as usize)? };
         let envelope = Envelope::decode(&bytes, self.generation);
         Ok((envelope.map_err(|flaw| ScanError::Flaw(self.position, flaw))?, extent))
     }
 
+    /// Reads only the bytes of an entry that its envelope's CRC covers. The rest are zeros.
+    fn headers(&mut self, extent: Extent) -> Result<Bytes, ScanError> {
+        let envelope = self.window(extent.envelope_bytes)?;
+        let mut entry = vec![0; extent.bytes()];
+        entry[..envelope.len()].copy_from_slice(&envelope);
+        for start in envelope::part_starts(&envelope) {
+            // The sizes are not verified yet.
+            let Some(head) = entry.get_mut(start..).and_then(|rest| rest.get_mut(..CRC_FROM))
+            else {
+                break;
+            };
+            disk::read(&*self.file, head, self.position + start as u64).map_err(ScanError::Io)?;
+        }
+        Ok(entry.into())
+    }
+
     /// Reads the entry at the current position, including padding, without verifying it.
     fn entry(&mut self) -> Result<(Extent, Bytes), ScanError> {
+        let extent = self.extent()?;
+        Ok((extent, self.window(extent.padded() as usize)?))
+    }
+
+    fn extent(&mut self) -> Result<Extent, ScanError> {
         let flaw = |what| ScanError::Flaw(self.position, Flaw::Bad(what));
         let (no_envelope, truncated) = (flaw("no entry header found"), flaw("entry is truncated"));
         let fixed = self.window(ENVELOPE_BYTES_MIN)?;
@@ -176,7 +203,7 @@ impl Scanner {
         if extent.padded() > self.end - self.position {
             return Err(truncated);
         }
-        Ok((extent, self.window(extent.padded() as usize)?))
+        Ok(extent)
     }
 
     /// The next entry; `None` at the end.

@@ -65,6 +65,7 @@ fn entries_are_found_by_index() {
             assert!(loaded.len() <= 2 && !loaded.is_empty());
             assert!(loaded.iter().all(|e| matches!(e.body, Body::Memory(_))));
             assert_eq!(log.position_of(LogIndex(from)).unwrap(), Some(at(1, from)));
+            assert_eq!(log.peek_position(LogIndex(from)).unwrap(), at(1, from));
         }
         assert_eq!(log.position_of(LogIndex(30)).unwrap(), None);
         assert!(log.entries(LogIndex(30)..LogIndex(40), 1).unwrap().is_empty());

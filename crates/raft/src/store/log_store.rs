@@ -1,13 +1,13 @@
 //! Implements openraft's log storage on top of one Raft group's log and the node's `votes.log`.
 
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
 
 use openraft::storage::{IOFlushed, RaftLogStorage};
-use openraft::{LogState, RaftLogReader};
+use openraft::{EntryPayload, LogState, RaftLogReader};
 use tidelog_log::{self as log, Log, VotesLog};
 use tidelog_types::{LogIndex, RaftGroupId, canary, failpoint};
 use tokio::sync::{mpsc, watch};
@@ -212,8 +212,35 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read_whole(LogIndex(start)..LogIndex(end)).await
     }
 
+    async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
+        Positions(self.clone()).get_key_log_ids(range).await
+    }
+
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         Ok(self.votes.get(self.group).and_then(|record| raft_vote(&record.vote?)))
+    }
+}
+
+/// Presents every entry as blank, so that openraft's search for the ends of terms reads only headers.
+struct Positions(LogStore);
+
+impl RaftLogReader<TypeConfig> for Positions {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + fmt::Debug + Send>(
+        &mut self,
+        range: RB,
+    ) -> io::Result<Vec<Entry>> {
+        let log = Arc::clone(&self.0.log);
+        let wanted = bounds(&range, log.log_tail().last.map(|last| last.index));
+        let read = executor::run(&*self.0.executor, move || {
+            let blank =
+                |index| Ok(Entry::at(log.peek_position(LogIndex(index))?, EntryPayload::Blank));
+            (wanted.start.0..wanted.end.0).map(blank).collect::<Result<_, log::Error>>()
+        });
+        read.await?.map_err(|err| self.0.storage_error(err))
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.0.read_vote().await
     }
 }
 
