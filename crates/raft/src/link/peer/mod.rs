@@ -253,6 +253,11 @@ impl Peer {
         self.observed.locked().pace
     }
 
+    /// When the peer was last found dead or restarted.
+    pub(crate) fn lost(&self) -> Option<Instant> {
+        self.observed.locked().lost
+    }
+
     /// When this node last noticed that the peer had restarted.
     pub(crate) fn restarted(&self) -> Option<Instant> {
         self.observed.locked().restarted

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tidelog_types::{LogIndex, NodeId, Term};
 
@@ -13,6 +14,10 @@ use crate::link::peer::Coalescing;
 use crate::node::{Shared, failover};
 use crate::replica::Replica;
 use crate::replica::liveness::leader::Listing;
+
+/// How long a dead voter is still reported as lagging. Behind a congested link it keeps failing this
+/// node's probes, while other nodes see it as alive.
+const REPORT_DEAD_FOR: Duration = Duration::from_secs(5);
 
 /// A Raft group in the list for one peer.
 pub(super) struct Listed {
@@ -53,7 +58,14 @@ impl Scan {
         listing: Listing,
     ) {
         let Listing { term, is_working, last, others, lagging } = listing;
-        let live = lagging.into_iter().filter(|voter| support.contains_key(voter));
+        let live = lagging.into_iter().filter(|voter| {
+            support.contains_key(voter)
+                || shared
+                    .peers
+                    .get(*voter)
+                    .lost()
+                    .is_some_and(|lost| lost.elapsed() < REPORT_DEAD_FOR)
+        });
         self.lagging.extend(live.map(|voter| (replica.group, voter)));
         let may_list = is_working && shared.config.sleep_after.is_some();
         for node in others {
