@@ -12,6 +12,8 @@ from pika.exceptions import AMQPConnectionError, NackError
 
 pytestmark = pytest.mark.tidelog_only
 
+ROLLING_RESTART = "../../deploy/rolling-restart"
+
 
 def settings(cli, queue, *changes):
     listed = cli.query("queue", "config", queue, *(f"--set={change}" for change in changes))
@@ -166,6 +168,20 @@ def test_the_habits_of_kcat_and_rpk_users_work_or_get_a_hint(cli, cluster, topic
 
 def test_a_rolling_restart_can_name_the_host(cli, cluster):
     env = {"TIDELOG_BINARY": str(cluster.binary), "TIDELOG_BOOTSTRAP": cli.bootstrap}
-    assert (
-        "3@127.0.0.1\n" in run(["../../deploy/rolling-restart", "echo {}@{host}"], env=env).stdout
-    )
+    skip = f"echo {{}}@{{host}}; {cluster.binary} cluster can-stop {{}} --release"
+    assert "3@127.0.0.1\n" in run([ROLLING_RESTART, skip], env=env).stdout
+
+
+def test_a_rolling_restart_ends_before_two_brokers_could_stop(cli, cluster):
+    env = {"TIDELOG_BINARY": str(cluster.binary), "TIDELOG_BOOTSTRAP": cli.bootstrap}
+    for command, wait, error in [
+        ("true {}", "1m30s", "WAIT must be"),
+        ("exit 7 # {}", "30s", "broker 1 exited with 7"),
+        (f"{ROLLING_RESTART} 'true {{''}}' # {{}}", "30s", "another rolling restart"),
+        # This command may only have scheduled the restart.
+        ("true {}", "10s", "broker 1 has reserved a stop"),
+    ]:
+        ended = run([ROLLING_RESTART, command], env={**env, "WAIT": wait}, check=False)
+        cli.run("cluster", "can-stop", 1, "--release")
+        assert ended.returncode != 0
+        assert error in ended.stderr

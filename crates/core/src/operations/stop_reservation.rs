@@ -37,7 +37,9 @@ impl StopReservation {
                 .is_none_or(|broker| cluster.node.has_restarted_since(broker.node(), since))
         };
         let holder = self.holder(stopping(cluster, request), request.reserve, is_done)?;
-        Some(format!("broker {holder} has reserved a stop, and has not restarted yet"))
+        Some(format!(
+            "broker {holder} has reserved a stop, which ends when it restarts, after a minute, or with `cluster can-stop {holder} --release`"
+        ))
     }
 
     /// Like [`Self::admit`], on every live broker.

@@ -94,7 +94,7 @@ pub(super) async fn run(globals: &Globals, args: &CanStopArgs) -> Result<ExitCod
 
 async fn release(globals: &Globals, broker: u32) -> Result<ExitCode, Failure> {
     connect(globals).await?.admin().release_stop(BrokerId(broker)).await?;
-    let page = Page::new().sentence(format!("broker {broker} no longer reserves a stop"));
+    let page = Page::new().sentence(format!("broker {broker} now holds no reservation"));
     globals.output().item("cluster.stop-released", &Released { broker }, |_| page)?;
     Ok(ExitCode::SUCCESS)
 }
