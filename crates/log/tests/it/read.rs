@@ -54,6 +54,24 @@ fn reads_stop_at_until() {
 }
 
 #[test]
+fn the_position_of_a_large_entry_is_verified_without_its_records() {
+    let disk = SimDisk::new();
+    let node = Node::start(&disk).segment_bytes(1 << 20).cache_bytes(0);
+    let batches = [batch(1, 50_000, 0), batch(1, 10, 0), batch(1, 70_000, 0)];
+    let entry = records(3, 0, 0, &batches);
+    node.create().append(vec![entry], must_succeed()).unwrap();
+    let log = node.open().log;
+    let file = path(0, "log");
+    let last_batch = entries_end(&disk, &file) - batches[2].len() as u64;
+
+    disk.flip(&file, (last_batch + 1_000) * 8).unwrap();
+    assert_eq!(log.peek_position(LogIndex(0)).unwrap(), at(3, 0));
+    assert!(log.position_of(LogIndex(0)).unwrap_err().is_damage());
+    disk.flip(&file, (last_batch + 8) * 8).unwrap();
+    assert!(log.peek_position(LogIndex(0)).unwrap_err().is_damage());
+}
+
+#[test]
 fn entries_are_found_by_index() {
     check(30, |log| {
         let end = log.log_tail().next_index();
