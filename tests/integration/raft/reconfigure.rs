@@ -131,6 +131,8 @@ async fn who_comes_back_empty_elects_nobody_who_missed_that_it_left() {
     cluster.kill(leader).await;
     cluster.kill(node(4)).await;
     cluster.restart(node(behind)).await;
+    // A waiting client keeps the election timer running beside the failover.
+    cluster.partition(node(behind)).expedite();
     let refusals = || cluster.partition(node(behind)).raft_status().pre_votes_refused;
     until("the stale voter has lost three elections", || refusals() >= 3).await;
     for id in [behind, leaves] {

@@ -351,6 +351,8 @@ async fn a_rolled_back_replica_does_not_elect_a_leader_that_lacks_acked_records(
     until("it knows", || cluster.partition(forgetful).raft_status().lost.is_some()).await;
     cluster.kill(leader).await;
     cluster.restart(behind).await;
+    // A waiting client keeps the election timer running beside the failover.
+    cluster.partition(behind).expedite();
     let refusals = || cluster.partition(behind).raft_status().pre_votes_refused;
     until("the replica that is behind has lost three elections", || refusals() >= 3).await;
     assert!(!cluster.partition(behind).leadership().borrow().ready);
