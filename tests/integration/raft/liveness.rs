@@ -65,9 +65,9 @@ async fn late_confirmations_stop_a_leader_from_serving_but_start_no_heartbeats()
     let (cluster, leader, _) = settled().await;
     let before = heartbeats(&cluster, leader);
     cluster.silence(leader);
-    // These nodes detect no silence, so the idle leader takes its peers to be busy for 8 s.
-    until("the leader stops serving", || !cluster.partition(leader).leadership().borrow().ready)
-        .await;
+    // The bound is 2 s. A leader that took its silent peers to be busy would serve for over 7 s.
+    let mut leadership = cluster.partition(leader).leadership();
+    timeout(Duration::from_secs(6), leadership.wait_for(|now| !now.ready)).await.unwrap().unwrap();
     assert_eq!(heartbeats(&cluster, leader), before);
 }
 
@@ -113,6 +113,20 @@ async fn every_node_knows_of_a_follower_that_lacks_one_old_entry() {
     assert_eq!(reports(followers[1]), 0);
     cluster.valve(followers[0]).release();
     until("no node reports it", || reports(followers[0]) == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_follower_is_still_reported_after_its_leader_loses_the_connection() {
+    let (cluster, leader, followers) = settled().await;
+    let observer = &cluster.running[&followers[1]].node;
+    cluster.valve(followers[0]).hold();
+    cluster.produce(1, &["record 1".to_owned()]).await;
+    until("the lag is reported", || observer.is_lagging(cluster.group, followers[0])).await;
+    cluster.cut(leader, followers[0], true);
+    until("it seems dead", || !cluster.running[&leader].node.live().contains(&followers[0])).await;
+    sleep(Duration::from_millis(1_500)).await;
+    assert!(observer.is_lagging(cluster.group, followers[0]));
+    cluster.valve(followers[0]).release();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

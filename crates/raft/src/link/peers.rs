@@ -257,6 +257,16 @@ impl Peers {
         self.liveness.borrow().get(&peer) == Some(&PeerStatus::Live)
     }
 
+    /// The time since `peer` last responded to any request.
+    pub(crate) fn silence(&self, peer: NodeId) -> Duration {
+        self.known
+            .locked()
+            .peers
+            .get(&peer)
+            .and_then(|peer| peer.silence())
+            .unwrap_or(Duration::MAX)
+    }
+
     /// Returns how much each live peer stalls.
     pub(crate) fn paces(&self) -> BTreeMap<NodeId, Pace> {
         let live = self.live();

@@ -336,14 +336,17 @@ impl Peer {
             Some(heard) => lost + grace > heard,
             None => is_dead,
         });
-        let is_silent = |connection: Connection| {
-            let last = connection.control.last_heard().max(connection.appends.last_heard());
-            last.elapsed() >= wait_max
-        };
         let is_cut_off = self.sinks.reachability.reported_us_unreachable(self.node) > heard;
         // A missing connection alone doesn't count as a failure: the reconnect in progress will
         // soon show whether the peer is dead.
-        has_died || is_cut_off || self.connection().is_some_and(is_silent)
+        has_died || is_cut_off || self.silence().is_some_and(|silence| silence >= wait_max)
+    }
+
+    /// The time since the peer's last response, if there is a connection.
+    pub(super) fn silence(&self) -> Option<Duration> {
+        let connection = self.connection.borrow();
+        let Connection { control, appends, .. } = connection.as_ref()?;
+        Some(control.last_heard().max(appends.last_heard()).elapsed())
     }
 
     fn report_death(&self) {

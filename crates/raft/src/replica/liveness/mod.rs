@@ -175,6 +175,7 @@ impl Liveness {
     }
 
     /// Applies [`IDLE_PATIENCE`] to the `age` of a claim or confirmation that `node` has not withdrawn.
+    /// The result is at least the silence of `node`, so a leader that is cut off stops serving in time.
     fn discounted(
         &self,
         age: Duration,
@@ -183,7 +184,7 @@ impl Liveness {
     ) -> Duration {
         let is_patient =
             age >= LATE_AFTER && self.contact.is_idle() && self.peers.is_live(node) && is_latest();
-        if is_patient { age / IDLE_PATIENCE } else { age }
+        if is_patient { self.peers.silence(node).clamp(age / IDLE_PATIENCE, age) } else { age }
     }
 
     fn confirmation_age(&self, node: NodeId) -> Duration {
