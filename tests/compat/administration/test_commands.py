@@ -178,10 +178,18 @@ def test_a_rolling_restart_ends_before_two_brokers_could_stop(cli, cluster):
         ("true {}", "1m30s", "WAIT must be"),
         ("exit 7 # {}", "30s", "broker 1 exited with 7"),
         (f"{ROLLING_RESTART} 'true {{''}}' # {{}}", "30s", "another rolling restart"),
-        # This command may only have scheduled the restart.
-        ("true {}", "10s", "broker 1 has reserved a stop"),
     ]:
         ended = run([ROLLING_RESTART, command], env={**env, "WAIT": wait}, check=False)
         cli.run("cluster", "can-stop", 1, "--release")
         assert ended.returncode != 0
         assert error in ended.stderr
+
+
+@pytest.mark.scale
+def test_a_rolling_restart_waits_for_the_reservation_of_a_skipped_broker(cli, cluster):
+    env = {"TIDELOG_BINARY": str(cluster.binary), "TIDELOG_BOOTSTRAP": cli.bootstrap, "WAIT": "10s"}
+    # The command may only have scheduled the restart of broker 1.
+    command = f"[ {{}} = 1 ] || {cluster.binary} cluster can-stop {{}} --release"
+    ended = run([ROLLING_RESTART, command], env=env, timeout=150)
+    assert "broker 1 has reserved a stop" in ended.stderr
+    assert "restarting broker 3" in ended.stdout

@@ -208,7 +208,8 @@ impl Hosted {
         if let Some(partition) = self.find(group).as_deref().and_then(Replica::partition) {
             partition.expedite();
         } else if self.expected.locked().is_some() {
-            // New replicas keep their order, which their first elections rely on.
+            // Reorder only after a restart. All brokers open new replicas in the same order, so that
+            // each first election finds its voters.
             self.to_open.locked().expedite(group);
         }
     }

@@ -160,7 +160,8 @@ pub(crate) async fn check_local(cluster: &Cluster, brokers: &BTreeSet<BrokerId>)
         if open.is_empty() || asked.elapsed() >= REPLICATION_TIMEOUT {
             return found;
         }
-        sleep(POLL_INTERVAL + POLL_INTERVAL_EACH * open.len() as u32).await;
+        let pause = POLL_INTERVAL + POLL_INTERVAL_EACH * open.len() as u32;
+        sleep(pause.min(REPLICATION_TIMEOUT.saturating_sub(asked.elapsed()))).await;
     }
 }
 

@@ -319,7 +319,7 @@ impl Replica {
         // Read our term and vote before the pre-vote. If another leader is elected in the meantime,
         // our term and vote change. `campaign_if_vote` then fails instead of deposing that leader.
         let vote = self.current_vote().await?;
-        // `vote` may already be for a new leader, whose request was ahead of our query.
+        // A new leader may have contacted this replica before it read `vote`, so check again.
         if !self.needs_election() || !self.is_supported(vote).await || !self.needs_election() {
             return Ok(false);
         }

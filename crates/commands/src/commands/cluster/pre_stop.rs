@@ -132,7 +132,7 @@ async fn check_member(
         return Ok(Verdict::Stop(format!("broker {broker} is not a member of the cluster")));
     }
     match judge(admin, broker, admin.can_stop(broker).await?).await? {
-        Verdict::Stop(_) if is_balancing(admin).await? && Instant::now() < balance_until => {
+        Verdict::Stop(_) if Instant::now() < balance_until && is_balancing(admin).await? => {
             Ok(Verdict::Wait("leaderships are returning to their preferred replicas".to_owned()))
         }
         Verdict::Stop(_) => judge(admin, broker, admin.reserve_stop(broker).await?).await,

@@ -58,7 +58,7 @@ impl Scan {
         listing: Listing,
     ) {
         let Listing { term, is_working, last, others, lagging } = listing;
-        let live = lagging.into_iter().filter(|voter| {
+        let reported = lagging.into_iter().filter(|voter| {
             support.contains_key(voter)
                 || shared
                     .peers
@@ -66,7 +66,7 @@ impl Scan {
                     .lost()
                     .is_some_and(|lost| lost.elapsed() < REPORT_DEAD_FOR)
         });
-        self.lagging.extend(live.map(|voter| (replica.group, voter)));
+        self.lagging.extend(reported.map(|voter| (replica.group, voter)));
         let may_list = is_working && shared.config.sleep_after.is_some();
         for node in others {
             match (support.get(&node), last) {
