@@ -371,10 +371,8 @@ fn read_parts(reader: &mut Reader<'_>, count: u16) -> (Parts, u64) {
 pub(crate) fn part_starts(envelope: &[u8]) -> impl Iterator<Item = usize> {
     let (fixed, table) = envelope.split_at_checked(ENVELOPE_BYTES_MIN).unwrap_or_default();
     let count = fixed.get(10..).map_or(0, |count| Reader::new(count).u16());
-    let sizes = table
-        .chunks_exact(PART_BYTES)
-        .take(count.into())
-        .map(|row| Reader::new(row).u32() as usize);
+    let (parts, _) = read_parts(&mut Reader::new(table), count);
+    let sizes = parts.into_iter().map(|part| part.bytes as usize);
     sizes.scan(envelope.len(), |next, bytes| {
         Some(std::mem::replace(next, next.saturating_add(bytes)))
     })

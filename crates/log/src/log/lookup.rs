@@ -110,13 +110,15 @@ impl Log {
             return Ok(entry.header.position);
         }
         self.retry_gone(|| {
-            let (segment, mut scanner) = self.seek_entry(index, PEEK_BYTES)?;
+            let (segment, scanner) = self.seek_before(index, PEEK_BYTES)?;
+            let mut scanner = scanner.skipping_bodies();
+            segment.skip_to(&mut scanner, index)?;
             let position = segment.peek(&mut scanner)?.position;
             if position.index == index { Ok(position) } else { Err(Error::Gone { index }) }
         })
     }
 
-    fn seek_entry(&self, index: LogIndex, chunk: usize) -> Result<(Arc<Segment>, Scanner), Error> {
+    fn seek_before(&self, index: LogIndex, chunk: usize) -> Result<(Arc<Segment>, Scanner), Error> {
         let segment = {
             let state = self.state();
             let first = state.first_index();
@@ -124,14 +126,14 @@ impl Log {
             Arc::clone(&state.segments[at])
         };
         self.touch(&segment);
-        let mut scanner = segment.seek(chunk, |points| points.by_index(index))?;
-        segment.skip_to(&mut scanner, index)?;
+        let scanner = segment.seek(chunk, |points| points.by_index(index))?;
         Ok((segment, scanner))
     }
 
     /// Reads an entry from disk, and returns it with its segment. Blocks.
     pub(super) fn find(&self, index: LogIndex) -> Result<(Arc<Segment>, Scanned), Error> {
-        let (segment, mut scanner) = self.seek_entry(index, CHUNK_BYTES)?;
+        let (segment, mut scanner) = self.seek_before(index, CHUNK_BYTES)?;
+        segment.skip_to(&mut scanner, index)?;
         match segment.next(&mut scanner)? {
             Some(entry) if entry.envelope.header.position.index == index => Ok((segment, entry)),
             _ => Err(Error::Gone { index }),

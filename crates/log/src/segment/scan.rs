@@ -75,6 +75,7 @@ pub(crate) struct Scanner {
     chunk: Bytes,
     chunk_position: u64,
     truncations: usize,
+    skips_bodies: bool,
 }
 
 impl Scanner {
@@ -98,6 +99,7 @@ impl Scanner {
             chunk,
             chunk_position,
             truncations: 0,
+            skips_bodies: false,
         }
     }
 
@@ -105,6 +107,12 @@ impl Scanner {
     /// default. This suits callers that know how many bytes they need.
     pub(crate) const fn at_once(mut self, bytes: usize) -> Self {
         (self.next_bytes, self.chunk_bytes) = (bytes, super::CHUNK_BYTES);
+        self
+    }
+
+    /// Makes the scan read only the headers of the large entries that it skips or peeks at.
+    pub(crate) const fn skipping_bodies(mut self) -> Self {
+        self.skips_bodies = true;
         self
     }
 
@@ -162,9 +170,7 @@ impl Scanner {
     /// Reads and verifies the envelope at the current position.
     pub(super) fn envelope(&mut self) -> Result<(Envelope, Extent), ScanError> {
         let extent = self.extent()?;
-        // A scan with small reads wants no bodies.
-        let is_sparse =
-            self.chunk_bytes < super::CHUNK_BYTES && extent.bytes() > super::CHUNK_BYTES;
+        let is_sparse = self.skips_bodies && extent.bytes() > super::CHUNK_BYTES;
         let bytes =
             if is_sparse { self.headers(extent)? } else { self.window(extent.padded() as usize)? };
         let envelope = Envelope::decode(&bytes, self.generation);
