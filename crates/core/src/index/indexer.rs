@@ -7,7 +7,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tidelog_raft::{DiskSpace, Partition, ReadPause};
-use tidelog_types::batch::SharedBatch;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -317,5 +316,6 @@ async fn fits(core: &Core, partition: &Partition, position: Position) -> Result<
         return Ok(false);
     }
     let last = Offset(position.next.0 - 1);
-    Ok(batch_at(core, partition, last).await?.as_ref().map(SharedBatch::crc) == position.last_crc)
+    Ok(batch_at(core, partition, last).await?.as_ref().map(super::step::fingerprint)
+        == position.last_crc)
 }

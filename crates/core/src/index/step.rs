@@ -48,6 +48,11 @@ pub(super) struct Step {
     pub(super) last_crc: u32,
 }
 
+/// The CRC that identifies a batch. That of an empty batch depends on where the read began, so it is 0.
+pub(super) fn fingerprint(batch: &SharedBatch) -> u32 {
+    if batch.has_records() { batch.crc() } else { 0 }
+}
+
 impl Step {
     /// Decodes `batches` until the step is full. Fails with the offset of an unreadable batch if that
     /// could hide a key.
@@ -58,7 +63,7 @@ impl Step {
         let mut step = Self::default();
         for batch in batches {
             let base = batch.base_offset();
-            (step.next, step.last_crc) = (batch.next_offset(), batch.crc());
+            (step.next, step.last_crc) = (batch.next_offset(), fingerprint(&batch));
             match step.add_batch(batch, selection) {
                 Err(err) if selection.keys.is_some() => return Err((base, err)),
                 // Skip an unreadable batch if only ids are indexed. A producer wrote it, not the queue,

@@ -4,6 +4,7 @@
 
 mod append;
 mod checkpoints;
+mod coalesce;
 mod compact;
 mod compacted;
 mod create;

@@ -7,8 +7,9 @@ use tidelog_types::batch::{SharedBatch, newest_in_batch, record_at};
 use tidelog_types::{Offset, Timestamp};
 
 use super::Log;
+use super::coalesce::Selection;
 use super::env::Read;
-use super::lookup::{ByteBudget, CHUNK_BYTES_MAX};
+use super::lookup::CHUNK_BYTES_MAX;
 use super::state::State;
 use crate::error::Error;
 use crate::segment::{CHUNK_BYTES, Segment};
@@ -17,7 +18,7 @@ impl Log {
     /// Reads whole batches from offset `from` up to `until` or [`Log::written_end`]. May block.
     ///
     /// Returns at least one batch if there is any, and up to `bytes_max` bytes. The first batch may
-    /// start before `from`.
+    /// start before `from`. Consecutive batches without records are returned as one.
     pub fn read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
         self.read_shared(from, until, bytes_max).map(|batches| Read::copied(batches, from))
     }
@@ -98,32 +99,11 @@ impl Log {
         // The segment's index is sparse, so the scan may start a little before offset `from`. Make
         // the first disk read larger, so that it still reaches all the requested records.
         let scanner = scanner.at_once(chunk + CHUNK_BYTES);
-        let mut budget = ByteBudget(bytes_max);
-        let mut last_bytes = 0;
-        let mut batches = Vec::new();
-        let mut next = from;
+        let mut selection = Selection::new(from..end, bytes_max);
         self.walk(segment, scanner, chunk, |_, entry| {
-            if entry.envelope.header.void {
-                return true;
-            }
-            for (info, bytes) in entry.batches.iter().zip(&entry.parts) {
-                if info.next_offset() <= from {
-                    continue;
-                }
-                let fits = budget.take(bytes.len()) || batches.is_empty();
-                if info.next_offset() > end || !fits {
-                    return false;
-                }
-                let append_time = entry.envelope.header.append_time;
-                batches.push(SharedBatch::stamped(bytes.clone()).appended_at(append_time));
-                next = info.next_offset();
-                last_bytes = bytes.len();
-            }
-            // Continue only if the size limit leaves room for another batch as large as the last
-            // one. Otherwise the next batch is unlikely to fit, and reading it would waste I/O.
-            next < end && budget.0 >= last_bytes
+            entry.into_batches().all(|batch| selection.offer(batch)) && selection.has_room()
         })?;
-        Ok(batches)
+        Ok(selection.finish())
     }
 
     /// The time at which the leader appended the record at `offset`. Returns `None` if the offset
@@ -231,23 +211,17 @@ impl State {
         bytes_max: usize,
     ) -> Option<Vec<SharedBatch>> {
         let at = self.cached_at_offset(from)?;
-        let mut budget = ByteBudget(bytes_max);
-        let mut batches = Vec::new();
+        let mut selection = Selection::new(from..end, bytes_max);
         for cached in self.cached.range(at..).filter(|cached| !cached.header.void) {
             for (info, bytes) in cached.batches.iter().zip(&cached.body) {
-                if info.next_offset() <= from {
-                    continue;
-                }
-                let fits = budget.take(bytes.len()) || batches.is_empty();
-                if info.next_offset() > end || !fits {
-                    return Some(batches);
-                }
                 let epoch = cached.header.position.term.to_leader_epoch();
                 let batch = SharedBatch::new(bytes.clone(), info.base_offset, epoch);
-                batches.push(batch.appended_at(cached.header.append_time));
+                if !selection.offer(batch.appended_at(cached.header.append_time)) {
+                    return Some(selection.finish());
+                }
             }
         }
-        Some(batches)
+        Some(selection.finish())
     }
 
     /// The segment that holds offset `from`. A segment without records has the same base offset as

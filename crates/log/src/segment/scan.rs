@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
-use tidelog_types::batch::{CRC_FROM, Info};
+use tidelog_types::batch::{CRC_FROM, Info, SharedBatch};
 use tidelog_types::{LogIndex, Timestamp};
 
 use super::newest_in_batch;
@@ -42,6 +42,13 @@ impl Scanned {
         header.position.index == log_tail.next_index()
             && header.base_offset == log_tail.next_offset
             && header.chain == envelope::chain(log_tail.chain, header, &self.envelope.table)
+    }
+
+    /// The entry's batches, if they take offsets.
+    pub(crate) fn into_batches(self) -> impl Iterator<Item = SharedBatch> {
+        let header = self.envelope.header;
+        let batches = self.parts.into_iter().filter(move |_| header.offsets_taken > 0);
+        batches.map(move |bytes| SharedBatch::stamped(bytes).appended_at(header.append_time))
     }
 
     /// The newest record timestamp in the entry.

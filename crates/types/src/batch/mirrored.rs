@@ -12,13 +12,11 @@ use super::layout::{self, HEADER_BYTES, LENGTH_EXCLUDES};
 use super::record::Walk;
 use super::stamp::put_producer;
 use super::{
-    BATCH_BYTES_MAX, Batch, BatchError, BatchView, Info, RECORDS_MAX, codec, compact, varint,
-    verify_crc,
+    BATCH_BYTES_MAX, Batch, BatchError, BatchView, Info, RECORDS_MAX, SharedBatch, codec, compact,
+    varint, verify_crc,
 };
 use crate::{Offset, Timestamp};
 
-/// The most offsets in a gap batch. Clients add 1 to the last offset delta in 32 bits.
-const GAP_OFFSETS_MAX: u64 = i32::MAX as u64;
 /// The base sequence that tells a gap batch from a batch that compaction has emptied.
 const GAP_SEQUENCE: i32 = -2;
 /// Kafka's cleaner sets this attribute when it stores a tombstone's expiry as the base timestamp.
@@ -57,8 +55,8 @@ impl Info {
 /// # Panics
 /// If the range ends above `i64::MAX`.
 pub fn gap_batches(offsets: Range<Offset>) -> impl Iterator<Item = Batch> {
-    (offsets.start.0..offsets.end.0).step_by(GAP_OFFSETS_MAX as usize).map(move |start| {
-        let last_offset_delta = (offsets.end.0 - start).min(GAP_OFFSETS_MAX) as i32 - 1;
+    (offsets.start.0..offsets.end.0).step_by(SharedBatch::OFFSETS_MAX as usize).map(move |start| {
+        let last_offset_delta = (offsets.end.0 - start).min(SharedBatch::OFFSETS_MAX) as i32 - 1;
         let mut head = BytesMut::zeroed(HEADER_BYTES);
         head[layout::MAGIC_AT] = layout::MAGIC;
         put_producer(&mut head, None);

@@ -1,8 +1,11 @@
 //! A stored batch that shares its bytes with the log's cache.
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 
 use super::layout::{self, HEADER_BYTES, Head, STAMP_BYTES};
+use super::stamp::put_producer;
 use super::{BatchKind, Codec, Info, marker};
 use crate::{Offset, ProducerId, Timestamp};
 
@@ -19,6 +22,9 @@ pub struct SharedBatch {
 }
 
 impl SharedBatch {
+    /// The most offsets that one batch covers. Clients add 1 to the last offset delta in 32 bits.
+    pub const OFFSETS_MAX: u64 = i32::MAX as u64;
+
     /// Wraps the stored batch `bytes`, so that readers see it with this base offset and leader
     /// epoch.
     ///
@@ -66,6 +72,12 @@ impl SharedBatch {
         Offset(u64::from_be_bytes(*self.stamp.first_chunk().expect("the stamp starts with it")))
     }
 
+    /// The epoch of the leader that appended the batch.
+    #[must_use]
+    pub fn leader_epoch(&self) -> i32 {
+        i32::from_be_bytes(*self.stamp.last_chunk().expect("the stamp ends with it"))
+    }
+
     /// The first offset after the batch.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
@@ -110,6 +122,23 @@ impl SharedBatch {
         Self::stamped(marker::placeholder(
             &[&self.stamp[..], &self.bytes[STAMP_BYTES..HEADER_BYTES]].concat(),
         ))
+    }
+
+    /// Returns a plain batch without records or a producer that covers `offsets`. It has the leader
+    /// epoch and the times of this batch.
+    ///
+    /// # Panics
+    /// If `offsets` is empty, or longer than [`Self::OFFSETS_MAX`].
+    #[must_use]
+    pub fn placeholder_for(&self, offsets: Range<Offset>) -> Self {
+        let count = offsets.end.0.saturating_sub(offsets.start.0);
+        assert!((1..=Self::OFFSETS_MAX).contains(&count), "a batch cannot cover {offsets:?}");
+        let mut head = *self.head();
+        head[..STAMP_BYTES].copy_from_slice(&self.stamp);
+        put_producer(&mut head, None);
+        layout::put(&mut head, layout::BASE_OFFSET, offsets.start.0.to_be_bytes());
+        layout::put(&mut head, layout::LAST_OFFSET_DELTA, (count as i32 - 1).to_be_bytes());
+        Self { append_time: self.append_time, ..Self::stamped(marker::placeholder(&head)) }
     }
 
     /// Returns the batch as two buffers for a vectored write: its first 16 bytes, with the assigned
