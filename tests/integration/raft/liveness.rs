@@ -117,7 +117,10 @@ async fn every_node_knows_of_a_follower_that_lacks_one_old_entry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_follower_is_still_reported_after_its_leader_loses_the_connection() {
-    let (cluster, leader, followers) = settled().await;
+    let cluster = Cluster::cuttable(Timings::Patient).await;
+    cluster.produce(0, &["record 0".to_owned()]).await;
+    let leader = cluster.leader().await;
+    let followers = Vec::from_iter(cluster.ids().into_iter().filter(|id| *id != leader));
     let observer = &cluster.running[&followers[1]].node;
     cluster.valve(followers[0]).hold();
     cluster.produce(1, &["record 1".to_owned()]).await;

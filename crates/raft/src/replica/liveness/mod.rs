@@ -162,7 +162,11 @@ impl Liveness {
     /// The age of the last coalesced heartbeat that a majority of `voters` has confirmed.
     fn majority_silence(&self, voters: &BTreeSet<NodeId>, me: NodeId) -> Duration {
         let age = |voter: &NodeId| {
-            let is_latest = || self.contact.member(*voter).standing == Standing::Current;
+            // A silent voter gets no patience, so that a leader that is cut off stops serving in time.
+            let is_latest = || {
+                self.contact.member(*voter).standing == Standing::Current
+                    && self.peers.silence(*voter) < LATE_AFTER
+            };
             if *voter == me {
                 Duration::ZERO
             } else {
@@ -175,7 +179,6 @@ impl Liveness {
     }
 
     /// Applies [`IDLE_PATIENCE`] to the `age` of a claim or confirmation that `node` has not withdrawn.
-    /// The result is at least the silence of `node`, so a leader that is cut off stops serving in time.
     fn discounted(
         &self,
         age: Duration,
@@ -184,7 +187,7 @@ impl Liveness {
     ) -> Duration {
         let is_patient =
             age >= LATE_AFTER && self.contact.is_idle() && self.peers.is_live(node) && is_latest();
-        if is_patient { self.peers.silence(node).clamp(age / IDLE_PATIENCE, age) } else { age }
+        if is_patient { age / IDLE_PATIENCE } else { age }
     }
 
     fn confirmation_age(&self, node: NodeId) -> Duration {
