@@ -121,6 +121,7 @@ pub struct Damage {
 #[derive(Debug)]
 pub struct Segment {
     head: SegmentHead,
+    merged_end: Option<LogIndex>,
     file: Arc<dyn File>,
     scanner: Scanner,
     /// The state of the log after the previous entry, used to check that the next entry follows it.
@@ -143,9 +144,9 @@ pub fn segment(disk: &dyn Disk, path: &Path) -> Result<Segment, OpenError> {
     })?;
     let start = Head::BYTES as u64;
     let scanner = Scanner::new(Arc::clone(&file), head.generation, start, bytes, CHUNK_BYTES);
-    let Head { group, generation, log_tail } = head;
+    let Head { group, generation, log_tail, merged_end } = head;
     let head = SegmentHead { group, generation, frontier: log_tail, bytes };
-    Ok(Segment { head, file, scanner, log_tail: Some(log_tail), ended: false })
+    Ok(Segment { head, merged_end, file, scanner, log_tail: Some(log_tail), ended: false })
 }
 
 /// Reads a checkpoint file.
@@ -175,6 +176,13 @@ impl Segment {
     #[must_use]
     pub const fn head(&self) -> &SegmentHead {
         &self.head
+    }
+
+    /// If compaction has merged the segment, the end of the Raft indexes that it replaces. The indexes
+    /// and running checksums of its entries then apply only within the file.
+    #[must_use]
+    pub const fn merged_end(&self) -> Option<LogIndex> {
+        self.merged_end
     }
 
     /// Skips a corrupt range up to the next valid entry. Returns `None` if the rest of the file is

@@ -68,7 +68,10 @@
 //! machine and the membership but no records, so it is small enough to write for every segment.
 //!
 //! [`Compaction`] is Kafka's key-based compaction, not Raft's. It removes records from inside
-//! batches and keeps every entry, so the Raft log never has a gap.
+//! batches and keeps every entry of the Raft log, which so never has a gap. Compacted segments then
+//! leave the Raft log ([`Log::request_release`]), and are *merged* into segments that have only the
+//! remaining records. Those belong to the snapshot: other replicas get them by offset, with a
+//! [`RecordCopy`] or a [`RecordRepair`].
 //!
 //! # Failures
 //!
@@ -87,8 +90,8 @@
 //!
 //! # Invariants
 //!
-//! - Indexes and offsets are contiguous, within a segment and across segments. Terms and append
-//!   times never decrease.
+//! - Offsets are contiguous, and so are the indexes of the Raft log. Terms and append times never
+//!   decrease.
 //! - Each of these indexes is at most the next, except while a log is being salvaged: the durable
 //!   mark, the end of the synced entries, the end of the written entries, and the end of the log.
 //! - Completion callbacks run in append order, after the fsync that covers their entries, unless
@@ -134,9 +137,9 @@ pub use full_disk::{SpaceWaiters, is_full};
 pub use histogram::{Distribution, Histogram};
 pub use journal::Journal;
 pub use log::{
-    CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, Damage, DamagedFile,
-    Done, Env, Generations, Listener, Log, NewLog, Opened, RECYCLE_ROUNDS, Read, Salvaged, Scrub,
-    Scrubbed, SegmentInfo, SegmentRepair,
+    CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, CopiedLog, Damage,
+    DamagedFile, Done, Env, Generations, Listener, Log, NewLog, Opened, RECYCLE_ROUNDS, Read,
+    RecordCopy, RecordRepair, Salvaged, Scrub, Scrubbed, SegmentInfo, SegmentRepair,
 };
 pub use log_tail::LogTail;
 pub use segment::SegmentSlice;

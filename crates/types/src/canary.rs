@@ -127,11 +127,13 @@ pub enum Canary {
     AbsentReplicaConfirms,
     /// A leader serves a read because of earlier coalesced heartbeats, without asking its quorum.
     ReadTrustsHeartbeats,
+    /// A follower installs a compacted partition's snapshot without copying its records.
+    SnapshotWithoutRecords,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 56] = [
+    pub const ALL: [Self; 57] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -188,6 +190,7 @@ impl Canary {
         Self::DeletesBeforeManifest,
         Self::AbsentReplicaConfirms,
         Self::ReadTrustsHeartbeats,
+        Self::SnapshotWithoutRecords,
     ];
 
     /// Finds a bug by name, ignoring case.

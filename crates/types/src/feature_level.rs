@@ -70,6 +70,8 @@ impl FeatureLevel {
     pub const DELETION_PROTECTION: Self = Self(20);
     /// A partition may have more than 10,000 recent producers.
     pub const PRODUCERS: Self = Self(21);
+    /// Compaction may merge segments, whose records then belong to the Raft snapshot.
+    pub const MERGING: Self = Self(22);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -99,7 +101,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 21] = [
+pub const FEATURES: [Feature; 22] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -204,6 +206,11 @@ pub const FEATURES: [Feature; 21] = [
         level: FeatureLevel::PRODUCERS,
         name: "producers",
         allows: "more than 10,000 recent producers in a partition",
+    },
+    Feature {
+        level: FeatureLevel::MERGING,
+        name: "merging",
+        allows: "merged segments, with which a compacted topic stays as small as its keys",
     },
 ];
 

@@ -372,7 +372,7 @@ keys! {
     "storage.compact_rate_max": ByteSize = storage.compact_rate_max in "0B" to "10GiB";
     "The maximum read rate of log compaction, in bytes per second. 0 disables compaction. If the rate is too low, compacted topics keep many superseded records. If it is too high, producers and consumers see more latency."
     "storage.compact_keys": ByteSize = storage.compact_keys in "1MiB" to "16GiB";
-    "The memory for the table of record keys that log compaction builds, including overhead. A log whose keys do not fit is compacted in several passes. A higher value uses more memory."
+    "The memory for the table of record keys that log compaction builds, including overhead. Keys that do not fit are sorted in a temporary file in the partition's directory. A higher value uses more memory."
     "journal.partitions_min": u32 = journal.partitions_min in "0" to "1000000";
     "While at least this many partitions on the broker get small writes within a second, those writes share one fsync of a journal file, and their segments are synced later. 0 disables the journal. With a low value, data is written twice for no gain. With a high one, many active partitions overload the broker with fsyncs."
     "replicas.move_rate_max": ByteSize = replicas.move_rate_max in "0B" to "10GiB";

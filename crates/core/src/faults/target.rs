@@ -65,7 +65,7 @@ impl Target {
             Some((_, "idx")) => Self::Index,
             Some((_, "start" | "tmp")) => Self::Start,
             Some((_, rest)) if rest.ends_with(".rewritten") => Self::Rewrite,
-            Some((_, "new" | "old")) | None if name != "unfinished" => Self::Directory,
+            Some((_, "new" | "old" | "copy")) | None if name != "unfinished" => Self::Directory,
             _ => Self::Aside,
         }
     }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
 use super::rows::Position;
-use super::step::{Selection, Step};
+use super::step::{Selection, Step, fingerprint};
 use super::{Lookup, Removed, Scope, scope, store, sweep, unavailable};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
@@ -316,6 +316,5 @@ async fn fits(core: &Core, partition: &Partition, position: Position) -> Result<
         return Ok(false);
     }
     let last = Offset(position.next.0 - 1);
-    Ok(batch_at(core, partition, last).await?.as_ref().map(super::step::fingerprint)
-        == position.last_crc)
+    Ok(batch_at(core, partition, last).await?.as_ref().map(fingerprint) == position.last_crc)
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use tidelog_types::{LogIndex, RaftGroupId};
 
+use super::copy::COPY;
 use super::env::{Config, Env};
 use super::state::State;
 use super::{Log, directory, file_name};
@@ -39,7 +40,7 @@ impl NewLog {
     ) -> Result<Self, OpenError> {
         prepare_create(&env, group)?;
         let log_tail = LogTail::default();
-        let head = Head { group, generation: (env.generations)(), log_tail };
+        let head = Head::new(group, (env.generations)(), log_tail);
         let built = build_with(&env, head, None, |segment| {
             let segment = Arc::new(segment);
             let state = State::new([Arc::clone(&segment)].into(), log_tail);
@@ -135,7 +136,8 @@ impl Log {
         let noted = env.votes.delete_now(group);
         noted.map_err(OpenError::failed("update votes.log for the deletion of", dir.clone()))?;
         env.votes.journal().close_deleted(group);
-        for dir in [dir.clone(), sibling_dir(env, group, "new"), sibling_dir(env, group, "old")] {
+        let siblings = ["new", "old", COPY].map(|extension| sibling_dir(env, group, extension));
+        for dir in [dir.clone()].into_iter().chain(siblings) {
             disk::remove_tree(&*env.disk, &dir).map_err(io("remove"))?;
         }
         env.disk.sync_dir(&env.data).map_err(io("remove"))
@@ -143,7 +145,7 @@ impl Log {
 }
 
 /// Returns the path `<group>.<extension>` in the data directory, next to the log's own directory.
-fn sibling_dir(env: &Env, group: RaftGroupId, extension: &str) -> PathBuf {
+pub(super) fn sibling_dir(env: &Env, group: RaftGroupId, extension: &str) -> PathBuf {
     env.data.join(format!("{group}.{extension}"))
 }
 
@@ -234,6 +236,7 @@ pub(super) fn finish_switch(env: &Env, group: RaftGroupId) -> io::Result<bool> {
     // its rename but before syncing it.
     env.disk.sync_dir(&env.data)?;
     disk::remove_tree(&*env.disk, &new)?;
+    disk::remove_tree(&*env.disk, &sibling_dir(env, group, COPY))?;
     disk::remove_tree(&*env.disk, &sibling_dir(env, group, "old"))?;
     Ok(true)
 }

@@ -252,7 +252,7 @@ impl Log {
             *self.state().planned.front().expect("an entry that begins a segment planned it");
         let generation = (self.env.generations)();
         let path = self.dir.join(file_name(log_tail.next_index(), "log"));
-        let head = Head { group: self.group, generation, log_tail };
+        let head = Head::new(self.group, generation, log_tail);
         let segment = Arc::new(self.next_file(path, head)?);
         self.env.votes.stats().count(Head::BYTES as u64);
         let mut state = self.state();

@@ -51,7 +51,7 @@ impl Log {
     /// The position of the last purged entry, or `None` if the log starts at index 0.
     #[must_use]
     pub fn purged(&self) -> Option<LogPosition> {
-        self.state().first().head.log_tail.last
+        self.state().first_unreleased().head.log_tail.last
     }
 
     /// The log start offset: the first offset that is retained.
@@ -229,7 +229,7 @@ impl Log {
         let mut entries = Vec::new();
         self.walk(segment, scanner, chunk, |segment, entry| {
             let header = entry.envelope.header;
-            if header.position.index >= end {
+            if header.position.index >= end || segment.is_merged() {
                 return false;
             }
             if !budget.take(entry.envelope.table.body_bytes() as usize) && !entries.is_empty() {
@@ -283,7 +283,9 @@ impl Log {
                 }
             }
             let Some(next) = next else { return Ok(()) };
-            if log_tail.is_some_and(|log_tail| log_tail != next.head.log_tail) {
+            // A merged segment may have no entries.
+            let end = log_tail.or(segment.is_merged().then_some(segment.head.log_tail));
+            if end.is_some_and(|end| !segment.head.leads_to(end, next.head.log_tail)) {
                 return Err(segment.gap_error(&scanner, segment.end()));
             }
             log_tail = Some(next.head.log_tail);

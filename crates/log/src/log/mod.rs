@@ -7,6 +7,7 @@ mod checkpoints;
 mod coalesce;
 mod compact;
 mod compacted;
+mod copy;
 mod create;
 mod deferred_sync;
 mod describe;
@@ -17,8 +18,10 @@ mod journaled;
 mod lookup;
 mod page_cache;
 mod read;
+mod record_repair;
 mod recover;
 mod recycle;
+mod release;
 mod repair;
 mod rewrite;
 mod roll;
@@ -29,6 +32,7 @@ mod segment_sync;
 mod state;
 mod torn;
 mod truncate;
+mod writer;
 
 use std::fmt;
 use std::io;
@@ -40,10 +44,12 @@ use tidelog_types::{LogIndex, RaftGroupId};
 
 pub use compact::{CompactLimits, CompactReport, CompactStep, Compaction};
 pub use compacted::Compacted;
+pub use copy::{CopiedLog, RecordCopy};
 pub use create::NewLog;
 use deferred_sync::DeferredSync;
 pub use env::{Config, Done, Env, Generations, Listener, Opened, Read, SegmentInfo};
 pub(crate) use journaled::JournaledFlush;
+pub use record_repair::RecordRepair;
 pub use recycle::RECYCLE_ROUNDS;
 pub use repair::SegmentRepair;
 pub use salvage::Salvaged;
@@ -53,6 +59,7 @@ pub(crate) use segment_sync::SegmentSync;
 use state::State;
 pub(crate) use torn::write_marker as write_torn_marker;
 
+use crate::disk::{self, Disk};
 use crate::error::Error;
 use crate::flusher::Submitted;
 use crate::full_disk::Failure;
@@ -64,7 +71,8 @@ use crate::segment::Segment;
 /// Invariants:
 /// - There is at least one segment, the segments are contiguous, and only the last (active) one is
 ///   appended to.
-/// - The first segment starts at index 0 or has its checkpoint on disk.
+/// - The Raft log starts at index 0, or at a segment whose checkpoint is on disk. Merged segments
+///   all precede it.
 /// - Every entry that has not been written to a file is cached in memory.
 /// - An append that completed successfully is synced, in its segment or in the journal. With
 ///   deferred sync, it is at least in the page cache.
@@ -78,6 +86,8 @@ pub struct Log {
     segment_bytes: AtomicU64,
     /// Whether new entries are likely to be read soon, and should stay in the page cache.
     expects_readers: AtomicBool,
+    /// Whether a [`RecordCopy`] or its result exists.
+    is_copying: AtomicBool,
     state: Mutex<State>,
     /// The flush lock, held while writing to the active segment.
     flush_lock: Mutex<()>,
@@ -110,6 +120,7 @@ impl Log {
             config,
             segment_bytes,
             expects_readers: AtomicBool::new(true),
+            is_copying: AtomicBool::new(false),
             state: Mutex::new(state),
             flush_lock: Mutex::default(),
             maintenance_lock: Mutex::default(),
@@ -216,6 +227,13 @@ pub(crate) fn directory(data: &Path, group: RaftGroupId) -> PathBuf {
 /// The name of a segment's file.
 pub(crate) fn file_name(first_index: LogIndex, extension: &str) -> String {
     format!("{:020}.{extension}", first_index.0)
+}
+
+/// Removes those of a segment's files that have one of `extensions`, without syncing.
+fn remove_files(disk: &dyn Disk, segment: &Path, extensions: &[&str]) -> io::Result<()> {
+    let remove =
+        |extension| disk::remove_if_exists(disk, &segment.with_extension(extension)).map(drop);
+    extensions.iter().try_for_each(remove)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

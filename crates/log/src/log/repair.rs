@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::segment::{Scanned, Scanner};
 
 /// How much is read at a time.
-const CHUNK_BYTES: usize = 1024 * 1024;
+pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// The smallest unit in which disk reads fail.
 const SECTOR_BYTES: usize = 4096;
@@ -52,10 +52,13 @@ impl Log {
     /// entries before the corruption. Blocks.
     ///
     /// # Errors
-    /// [`Error::Gone`] if the segment was purged or truncated, [`Error::Refused`] if it is the
+    /// [`Error::Gone`] if the segment was purged, merged or truncated, [`Error::Refused`] if it is the
     /// active segment, or an I/O error.
     pub fn repair_segment(self: &Arc<Self>, first: LogIndex) -> Result<SegmentRepair, Error> {
         let closed = self.closed_segment(first)?;
+        if closed.segment.is_merged() {
+            return Err(Error::Gone { index: first });
+        }
         // Mark the segment as not compacted before fetching entries, because the other replica may
         // still have records that we had already compacted away.
         self.uncompact(closed.segment.base_offset())?;
@@ -77,14 +80,14 @@ impl Log {
         let _maintenance = lock(&self.maintenance_lock);
         let segment = {
             let state = self.state();
-            if state.first_index() == first {
+            if state.starts_from(first) {
                 return Err(Error::Refused {
                     reason: format!(
                         "cannot remove the snapshot at index {first}: the log starts from it"
                     ),
                 });
             }
-            let at = state.segment_of(first).ok_or(Error::Gone { index: first })?;
+            let at = state.segment_named(first).ok_or(Error::Gone { index: first })?;
             Arc::clone(&state.segments[at])
         };
         let path = segment.path_with("start");
@@ -100,7 +103,7 @@ impl SegmentRepair {
     /// The offset after the segment's last record.
     #[must_use]
     pub fn end_offset(&self) -> Offset {
-        self.rewrite.end_offset()
+        self.rewrite.end().next_offset
     }
 
     /// The indexes of the entries that the repair needs next from another replica. The range is
@@ -129,24 +132,7 @@ impl SegmentRepair {
     /// [`Error::Gone`] if the segment was purged or truncated, [`Error::Refused`] if entries are
     /// missing or differ from the original ones, or an I/O error.
     pub fn finish(self) -> Result<PathBuf, Error> {
-        let Self { log, rewrite, .. } = self;
-        let segment = Arc::clone(rewrite.segment());
-        let aside = segment.path_with(CORRUPT_COPY);
-        let disk = &*log.env.disk;
-        // Save a copy of the corrupt file before taking the lock that blocks truncation, because
-        // bad sectors can make copying very slow.
-        let kept = save_copy(disk, &segment.path, &aside);
-        let finished = kept.map_err(Error::io("save a copy of", &segment.path)).and_then(|()| {
-            // The leader's copy may have records that this replica has compacted away, so the segment
-            // must be compacted again. A pass that started during the repair would undo the first mark.
-            rewrite.finish(|| log.uncompact_within(segment.base_offset()))
-        });
-        if finished.is_err() && !log.contains_segment(&segment) {
-            // The segment no longer exists, so retention would never delete the copy of its corrupt
-            // file. Delete the copy now.
-            disk::remove_if_exists(disk, &aside).map_err(Error::io("remove", &aside))?;
-        }
-        finished.map(|()| aside)
+        replace_corrupt(&self.log, self.rewrite)
     }
 
     /// Copies entries from the corrupt file until it reaches one that is not intact.
@@ -164,6 +150,27 @@ impl SegmentRepair {
         }
         Ok(())
     }
+}
+
+/// Completes a repair, and returns the path of a copy of the corrupt file.
+pub(super) fn replace_corrupt(log: &Log, rewrite: Rewrite) -> Result<PathBuf, Error> {
+    let segment = Arc::clone(rewrite.segment());
+    let aside = segment.path_with(CORRUPT_COPY);
+    let disk = &*log.env.disk;
+    // Save a copy of the corrupt file before taking the lock that blocks truncation, because
+    // bad sectors can make copying very slow.
+    let kept = save_copy(disk, &segment.path, &aside);
+    let finished = kept.map_err(Error::io("save a copy of", &segment.path)).and_then(|()| {
+        // The leader's copy may have records that this replica has compacted away, so the segment
+        // must be compacted again. A pass that started during the repair would undo the first mark.
+        rewrite.finish(|| log.uncompact_within(segment.base_offset()))
+    });
+    if finished.is_err() && !log.contains_segment(&segment) {
+        // The segment no longer exists, so retention would never delete the copy of its corrupt
+        // file. Delete the copy now.
+        disk::remove_if_exists(disk, &aside).map_err(Error::io("remove", &aside))?;
+    }
+    finished.map(|_| aside)
 }
 
 /// Converts an entry that was read from the corrupt file into one that can be written to the new

@@ -4,40 +4,37 @@
 //! the end of the new file is compared with the one in the next segment's header. The new file gets
 //! a new random id (its generation), so the old index file cannot be mistaken for an index of the
 //! new file.
+//!
+//! A *merge* replaces one or more released segments, and keeps only their offsets. It commits by the
+//! rename over the first of them. If a crash leaves the others, recovery deletes them.
 
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 
+use tidelog_types::batch::SharedBatch;
 use tidelog_types::{LogIndex, Offset};
 
-use super::encode::Encoded;
-use super::state::CachedEntry;
-use super::{Log, lock};
-use crate::disk::{self, File};
+use super::repair::CORRUPT_COPY;
+use super::writer::SegmentWriter;
+use super::{Log, lock, remove_files};
 use crate::entry::NewEntry;
 use crate::error::Error;
-use crate::log_tail::{Inspected, LogTail, Placed};
-use crate::segment::{Head, Index, Segment};
+use crate::log_tail::LogTail;
+use crate::segment::{Head, Segment};
 
 /// The extension of the temporary file into which a segment is rewritten. The full name is `<first
 /// index>.<generation>.rewritten`, where the generation is a random number. Concurrent rewrites of
 /// one segment therefore use different files, but only one of them can finish.
 pub(super) const REWRITTEN: &str = "rewritten";
 
-/// The rewrite of one closed segment, in progress.
+/// The rewrite of closed segments, in progress.
 #[derive(Debug)]
 pub(super) struct Rewrite {
     log: Arc<Log>,
-    /// The segment being replaced.
-    old: Closed,
-    head: Head,
-    /// The state of the log after the entries written to the new file so far.
-    log_tail: LogTail,
-    file: Arc<dyn File>,
-    position: u64,
-    index: Index,
+    /// The consecutive segments being replaced. Only a merge has more than one.
+    old: Vec<Closed>,
+    writer: SegmentWriter,
     /// Whether the temporary file has been renamed into place, so that `drop` must not remove it.
     is_in_place: bool,
 }
@@ -50,8 +47,7 @@ impl Log {
     /// segment.
     pub(super) fn closed_segment(&self, first: LogIndex) -> Result<Closed, Error> {
         let state = self.state();
-        let at = state.segment_of(first).filter(|at| state.segments[*at].first_index() == first);
-        let at = at.ok_or(Error::Gone { index: first })?;
+        let at = state.segment_named(first).ok_or(Error::Gone { index: first })?;
         let Some(next) = state.segments.get(at + 1) else {
             return Err(Error::Refused {
                 reason: format!("cannot rewrite segment {first}: it is still active"),
@@ -81,25 +77,40 @@ impl Rewrite {
         let _maintenance = lock(&log.maintenance_lock);
         log.alive()?;
         let head = Head { generation: (log.env.generations)(), ..old.segment.head };
-        let path = path(&old.segment, head.generation);
-        let write = |file: &dyn File| head.write(file);
-        let file = disk::write_new_file(&*log.env.disk, &path, write);
-        let file = file.map_err(|failure| Error::io("create segment", &path)(failure.into()))?;
-        Ok(Self {
-            log: Arc::clone(log),
-            log_tail: head.log_tail,
-            head,
-            old,
-            file,
-            position: Head::BYTES as u64,
-            index: Index::default(),
-            is_in_place: false,
-        })
+        let path = old.segment.path_with(&format!("{:016x}.{REWRITTEN}", head.generation));
+        let writer = SegmentWriter::create(log, path, head)?;
+        Ok(Self { log: Arc::clone(log), old: vec![old], writer, is_in_place: false })
+    }
+
+    /// Starts a merge with the released segment `old`. Blocks.
+    pub(super) fn begin_merge(log: &Arc<Log>, old: Closed) -> Result<Self, Error> {
+        let end = old.end.next_index();
+        if end > log.first_index() {
+            return Err(Error::Gone { index: old.segment.first_index() });
+        }
+        let mut merge = Self::begin(log, old)?;
+        merge.writer.head.merged_end = Some(end);
+        Ok(merge)
+    }
+
+    /// Adds the next released segment to a merge.
+    pub(super) fn extend(&mut self, next: Closed) {
+        self.old.push(next);
+    }
+
+    /// The state of the log after the segments being replaced.
+    pub(super) fn end(&self) -> LogTail {
+        self.old[self.old.len() - 1].end
     }
 
     /// The entries that have not been written yet. The range is empty when the rewrite is complete.
     pub(super) fn missing(&self) -> Range<LogIndex> {
-        self.log_tail.next_index()..self.old.end.next_index()
+        self.writer.log_tail.next_index()..self.end().next_index()
+    }
+
+    /// The same for the offsets of a merge.
+    pub(super) fn missing_offsets(&self) -> Range<Offset> {
+        self.writer.next_offset..self.end().next_offset
     }
 
     /// Writes the next entries to the new file. Blocks.
@@ -108,130 +119,138 @@ impl Rewrite {
     /// [`Error::ChainMismatch`] or a similar error if the entries differ from the segment's, or an
     /// I/O error.
     pub(super) fn push(&mut self, entries: Vec<NewEntry>) -> Result<(), Error> {
-        let (start, mut position) = (self.position, self.position);
-        let mut run = Vec::with_capacity(entries.len());
-        for entry in entries {
-            if !self.missing().contains(&entry.position.index) {
-                let reason = format!(
-                    "entry {} is already written or outside the segment",
-                    entry.position.index
-                );
-                return Err(Error::Refused { reason });
-            }
-            let body = Inspected::of(&entry)?;
-            let Placed { header, batches } = self.log_tail.place(&entry, &body)?;
-            self.log_tail = header.log_tail();
-            let bytes = body.table.entry_bytes();
-            let (table, body) = (body.table, entry.body);
-            let cached = CachedEntry { header, batches, table, body, position, begins: false };
-            let every = self.log.config.index_every_bytes;
-            self.index.note(&cached.header, cached.max_timestamp(), position, every);
-            position += bytes;
-            run.push(cached);
+        let mut indexes = entries.iter().map(|entry| entry.position.index);
+        if let Some(index) = indexes.find(|index| !self.missing().contains(index)) {
+            let reason = format!("entry {index} is already written or outside the segment");
+            return Err(Error::Refused { reason });
         }
-        // Each entry's on-disk header records how far the log was synced when the entry was
-        // written. Record everything before this group of entries as synced. That will be true by
-        // the time it matters, because the new file is synced before it replaces the old one.
-        let Some(first) = run.first() else { return Ok(()) };
-        let synced_end = first.header.position.index;
-        let encoded = Encoded::of(&run, start, self.head.generation, synced_end);
-        let written = encoded.write(&*self.file, start);
-        let path = path(&self.old.segment, self.head.generation);
-        written.map_err(Error::io("write segment", path))?;
-        self.position = position;
-        Ok(())
+        self.writer.push(entries)
     }
 
-    /// The offset after the segment's last record.
-    pub(super) const fn end_offset(&self) -> Offset {
-        self.old.end.next_offset
+    /// Writes the next batches of a merge. Blocks.
+    pub(super) fn push_batches(&mut self, batches: Vec<SharedBatch>) -> Result<(), Error> {
+        self.writer.push_batches(batches)
     }
 
     /// The current size of the new file.
     pub(super) const fn bytes(&self) -> u64 {
-        self.position
+        self.writer.bytes
     }
 
-    /// The segment being replaced.
-    pub(super) const fn segment(&self) -> &Arc<Segment> {
-        &self.old.segment
+    /// The size of the segments being replaced.
+    pub(super) fn old_bytes(&self) -> u64 {
+        self.old.iter().map(|old| old.segment.end()).sum()
     }
 
-    /// Calls `prepare` under the maintenance lock, then replaces the old segment with the new one.
-    /// Blocks.
+    /// The first segment being replaced.
+    pub(super) fn segment(&self) -> &Arc<Segment> {
+        &self.old[0].segment
+    }
+
+    /// Calls `prepare` under the maintenance lock, then replaces the old segments with the new one, and
+    /// returns its size. Blocks.
     ///
     /// # Errors
-    /// [`Error::Gone`] if the segment was purged or truncated, [`Error::Refused`] if entries are
+    /// [`Error::Gone`] if a segment was purged or truncated, [`Error::Refused`] if entries are
     /// missing or differ from the original ones, or an I/O error.
-    pub(super) fn finish(mut self, prepare: impl FnOnce() -> io::Result<()>) -> Result<(), Error> {
-        let (log, Closed { segment, end, truncations }) = (Arc::clone(&self.log), self.old.clone());
-        let failed = Error::io("replace segment", &segment.path);
+    pub(super) fn finish(mut self, prepare: impl FnOnce() -> io::Result<()>) -> Result<u64, Error> {
+        let (log, first) = (Arc::clone(&self.log), Arc::clone(self.segment()));
+        if self.writer.head.merged_end.is_some() {
+            self.writer.end_merged(self.end().next_index())?;
+        }
         // Sync the new file before taking the maintenance lock: the sync is slow, and no other
         // thread uses this file yet.
-        self.file.sync_all().map_err(failed)?;
+        self.writer.file.sync_all().map_err(Error::io("replace segment", &first.path))?;
         let _maintenance = lock(&log.maintenance_lock);
         log.alive()?;
-        let first = segment.first_index();
-        let is_closed = !log.state().is_last(&segment);
-        if !log.contains_segment(&segment) || segment.truncations() != truncations || !is_closed {
-            return Err(Error::Gone { index: first });
+        let index = first.first_index();
+        let is_unchanged = |old: &Closed| {
+            let now = log.closed_segment(old.segment.first_index());
+            now.is_ok_and(|now| {
+                Arc::ptr_eq(&now.segment, &old.segment) && now.truncations == old.truncations
+            })
+        };
+        if !self.old.iter().all(is_unchanged) {
+            return Err(Error::Gone { index });
         }
-        if self.log_tail != end {
+        if !self.writer.head.leads_to(self.writer.log_tail, self.end()) {
             let reason = format!(
-                "cannot replace segment {first}: the new entries differ from the original ones"
+                "cannot replace segment {index}: the new entries differ from the original ones"
             );
             return Err(Error::Refused { reason });
         }
-        prepare().map_err(Error::io("replace segment", &segment.path))?;
-        self.switch().map_err(|err| log.poisoned_by(err))
+        let uncompactions = log.uncompactions();
+        prepare().map_err(Error::io("replace segment", &first.path))?;
+        let new = self.switch_in_memory(uncompactions);
+        self.switch_on_disk(new).map_err(|err| log.poisoned_by(err))?;
+        Ok(self.bytes())
     }
 
-    /// Replaces the old segment with the new one, first in memory and then on disk. Readers can use
-    /// the new file at once, because it is already open. On disk, the new file is renamed over the
-    /// old one, so a crash leaves either the complete old segment or the complete new one.
-    fn switch(&mut self) -> io::Result<()> {
-        let (log, old) = (&self.log, &self.old.segment);
-        let disk = &log.env.disk;
-        let file = Some(Arc::clone(&self.file));
-        let new = Segment::new(Arc::clone(disk), old.path.clone(), self.head, file, self.position);
-        new.set_index(self.index.clone());
-        let new = Arc::new(new);
+    /// Renames the new file over the first old one, so a crash leaves either all the old segments or
+    /// the complete new one.
+    fn switch_on_disk(&mut self, new: Arc<Segment>) -> io::Result<()> {
+        let disk = &*self.log.env.disk;
+        disk.rename(&self.writer.path, &new.path)?;
+        self.is_in_place = true;
+        disk.sync_dir(&self.log.dir)?;
+        new.close();
+        if new.is_merged() {
+            remove_files(disk, &new.path, &["start"])?;
+            for old in &self.old[1..] {
+                remove_files(disk, &old.segment.path, &["log", "idx", "start", CORRUPT_COPY])?;
+            }
+            // Only the merged segment marks those files as obsolete, and retention may delete it next.
+            disk.sync_dir(&self.log.dir)?;
+        }
+        // A flush job writes the new index file once there is disk space.
+        self.log.state().unindexed.push_back(new);
+        self.log.submit();
+        Ok(())
+    }
+
+    /// Readers can use the new file at once, because it is already open.
+    fn switch_in_memory(&self, uncompactions: u64) -> Arc<Segment> {
+        let (log, first) = (&self.log, self.segment());
+        let SegmentWriter { head, file, bytes, index, .. } = &self.writer;
+        let file = Some(Arc::clone(file));
+        let new = Arc::new(Segment::new(
+            Arc::clone(&log.env.disk),
+            first.path.clone(),
+            *head,
+            file,
+            *bytes,
+        ));
+        new.set_index(index.clone());
         let freed = {
             let mut state = log.state();
-            if old.has_checkpoint() {
+            // A pass that began since a repair reset the progress has still read the old segment.
+            state.uncompactions += u64::from(state.uncompactions != uncompactions);
+            if first.has_checkpoint() && !new.is_merged() {
                 new.set_has_checkpoint();
             }
-            let at = state.segment_of(old.first_index()).expect("the log holds the segment");
-            state.segments[at] = Arc::clone(&new);
-            // Mark the old segment as deleted before unlocking the log's state. A reader that is
-            // still using that segment then gets `Error::Gone`, and retries with the new one.
-            old.kill();
+            let at = state.segment_named(first.first_index()).expect("the log holds the segment");
+            // Mark the old segments as deleted before unlocking the log's state. A reader that is
+            // still using one then gets `Error::Gone`, and retries with the new one.
+            state.segments.drain(at..at + self.old.len()).for_each(|old| old.kill());
+            state.segments.insert(at, Arc::clone(&new));
+            assert!(
+                !new.is_merged() || self.end().next_index() <= state.first_index(),
+                "only released segments are merged"
+            );
             // Evict the segment's entries from the cache. The cached copies may still hold records
             // that compaction has removed from the new file.
-            state.evict(self.old.end.next_index())
+            state.evict(self.end().next_index())
         };
         log.config.cache.give_back(freed);
-        disk.rename(&path(old, self.head.generation), &old.path)?;
-        self.is_in_place = true;
-        disk.sync_dir(&log.dir)?;
-        new.close();
-        // A flush job writes the new index file once there is disk space.
-        log.state().unindexed.push_back(new);
-        log.submit();
-        Ok(())
+        new
     }
 }
 
 impl Drop for Rewrite {
     fn drop(&mut self) {
         if !self.is_in_place {
-            let path = path(&self.old.segment, self.head.generation);
             // If the temporary file cannot be removed now, recovery removes it at the next startup.
-            let _ = self.log.env.disk.remove_file(&path);
+            let _ = self.log.env.disk.remove_file(&self.writer.path);
         }
     }
-}
-
-fn path(segment: &Segment, generation: u64) -> PathBuf {
-    segment.path_with(&format!("{generation:016x}.{REWRITTEN}"))
 }

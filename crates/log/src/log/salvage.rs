@@ -157,7 +157,7 @@ impl Log {
                     &checkpoint.encode(),
                 )?;
             }
-            let head = Head { group, generation: (env.generations)(), log_tail };
+            let head = Head::new(group, (env.generations)(), log_tail);
             Segment::create(&env.disk, dir.join(file_name(first, "log")), head)
         };
         let segment = begin().map_err(OpenError::failed("recreate the log in", dir.clone()))?;

@@ -158,7 +158,7 @@ impl Scrub {
         // verifies the segment's entries.
         self.scan = Some(scan);
         if !checkpoint_is_valid {
-            let is_first = self.log.first_index() == segment.first_index();
+            let is_first = self.log.state().starts_from(segment.first_index());
             let place = if is_first { DamagedFile::FirstStart } else { DamagedFile::Start };
             return Ok(self.damaged(&segment, place, format!("{path}: checkpoint is corrupt")));
         }
@@ -193,7 +193,7 @@ impl Scan {
         let mut read = 0;
         while read < bytes {
             let Some(entry) = self.segment.next(&mut self.scanner)? else {
-                if self.end.is_some_and(|end| end != self.log_tail) {
+                if self.end.is_some_and(|end| !self.segment.head.leads_to(self.log_tail, end)) {
                     let reason = "segment does not end where the next one begins".to_owned();
                     return Err(self.segment.corrupt(self.segment.end(), reason));
                 }
@@ -213,7 +213,10 @@ impl Scan {
 impl Log {
     /// The first segment that starts at or after `from`. If it is closed, also returns the state of
     /// the log at its end.
-    fn segment_at_or_after(&self, from: LogIndex) -> Option<(Arc<Segment>, Option<LogTail>)> {
+    pub(super) fn segment_at_or_after(
+        &self,
+        from: LogIndex,
+    ) -> Option<(Arc<Segment>, Option<LogTail>)> {
         let state = self.state();
         let at = state.segments.partition_point(|segment| segment.first_index() < from);
         let segment = state.segments.get(at)?;

@@ -12,6 +12,7 @@ use tidelog_types::{LogIndex, Timestamp};
 use super::compacted::Compacted;
 use super::env::{Done, Listener};
 use super::recycle::RecycledFiles;
+use super::release::Released;
 use crate::checkpoint::Checkpoint;
 use crate::entry::{Body, Entry, Header};
 use crate::envelope::Table;
@@ -106,6 +107,7 @@ pub(super) struct State {
     /// Whether the next entry starts a new segment, even if the active one is not full.
     pub(super) rolls: bool,
     pub(super) recycled_files: RecycledFiles,
+    pub(super) released: Released,
 }
 
 impl State {
@@ -145,8 +147,23 @@ impl State {
         Arc::ptr_eq(self.last(), segment)
     }
 
+    /// The start of the Raft log. Any segments before it are released.
     pub(super) fn first_index(&self) -> LogIndex {
-        self.first().first_index()
+        self.first().first_index().max(self.released.end)
+    }
+
+    /// The number of released segments, which is also the position of the Raft log's first segment.
+    pub(super) fn released_count(&self) -> usize {
+        self.segments.partition_point(|segment| segment.first_index() < self.released.end)
+    }
+
+    /// Whether Raft or recovery needs the checkpoint at `index`.
+    pub(super) fn starts_from(&self, index: LogIndex) -> bool {
+        index == self.first_index() || index == self.first().first_index()
+    }
+
+    pub(super) fn first_unreleased(&self) -> &Arc<Segment> {
+        &self.segments[self.released_count()]
     }
 
     /// Takes the next closed segment whose index file has to be written.
@@ -182,9 +199,15 @@ impl State {
     }
 
     /// The position in `segments` of the segment that holds `index`. Segments whose files don't
-    /// exist yet are ignored.
+    /// exist yet are ignored, and so are released ones.
     pub(super) fn segment_of(&self, index: LogIndex) -> Option<usize> {
-        self.segments.partition_point(|s| s.first_index() <= index).checked_sub(1)
+        let at = self.segments.partition_point(|s| s.first_index() <= index).checked_sub(1);
+        at.filter(|_| index >= self.released.end)
+    }
+
+    /// The position in `segments` of the segment whose first index is `first`.
+    pub(super) fn segment_named(&self, first: LogIndex) -> Option<usize> {
+        self.segments.binary_search_by_key(&first, |segment| segment.first_index()).ok()
     }
 
     /// Evicts the written entries below `end`, and returns the bytes freed.

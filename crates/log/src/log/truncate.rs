@@ -8,8 +8,9 @@ use tidelog_types::{LogIndex, canary};
 use super::compacted::Compacted;
 use super::create::{build, switch};
 use super::flush::DiskFull;
+use super::release::Released;
 use super::repair::CORRUPT_COPY;
-use super::{Log, lock};
+use super::{Log, lock, remove_files};
 use crate::checkpoint::Checkpoint;
 use crate::disk;
 use crate::error::Error;
@@ -88,7 +89,7 @@ impl Log {
     }
 
     fn plan_truncation(&self, end: LogIndex) -> Result<Truncation, Error> {
-        let first = Arc::clone(self.state().first());
+        let first = Arc::clone(self.state().first_unreleased());
         let (segment, position, log_tail) = if end == first.first_index() {
             let log_tail = first.head.log_tail;
             (first, Head::BYTES as u64, log_tail)
@@ -110,8 +111,8 @@ impl Log {
             if state.has_pending() {
                 return None;
             }
-            let keep =
-                state.segment_of(LogIndex(truncation.end.0.saturating_sub(1))).unwrap_or(0) + 1;
+            let active = state.segment_named(truncation.segment.first_index());
+            let keep = active.expect("the maintenance lock keeps the segment in the log") + 1;
             let dropped: Vec<_> = state.segments.drain(keep..).collect();
             assert!(state.is_last(&truncation.segment), "the truncated segment becomes active");
             dropped.iter().for_each(|segment| segment.kill());
@@ -155,6 +156,8 @@ impl Log {
 
     /// Deletes the oldest segments whose entries are all at or below `upto`. The new first segment
     /// must have its checkpoint on disk, and the active segment is always kept. Blocks.
+    ///
+    /// If the log [keeps records](Log::keeps_records), segments that have any only leave the Raft log.
     pub fn purge(&self, upto: LogIndex) -> Result<(), Error> {
         let _maintenance = lock(&self.maintenance_lock);
         self.alive()?;
@@ -162,7 +165,10 @@ impl Log {
             let mut state = self.state();
             let may_be_first =
                 |s: &Arc<Segment>| s.has_checkpoint() && s.first_index() <= upto.next();
-            let Some(first) = state.segments.iter().rposition(may_be_first) else { return Ok(()) };
+            if let Some(at) = state.segments.iter().rposition(may_be_first) {
+                state.released.end = state.released.end.max(state.segments[at].first_index());
+            }
+            let first = state.deletable_count();
             let one_more =
                 usize::from(canary!(PurgePassesStart) && first + 1 < state.segments.len());
             let purged: Vec<_> = state.segments.drain(..first + one_more).collect();
@@ -183,9 +189,7 @@ impl Log {
         let disk = &*self.env.disk;
         for segment in purged {
             self.discard(segment)?;
-            disk::remove_if_exists(disk, &segment.path_with("idx"))?;
-            disk::remove_if_exists(disk, &segment.path_with("start"))?;
-            disk::remove_if_exists(disk, &segment.path_with(CORRUPT_COPY))?;
+            remove_files(disk, &segment.path, &["idx", "start", CORRUPT_COPY])?;
         }
         Ok(())
     }
@@ -199,6 +203,18 @@ impl Log {
     /// [`Error::Full`] if the new log or pending entries cannot be written, [`Error::Refused`] if
     /// the checkpoint is invalid, or an I/O error.
     pub fn reset(&self, checkpoint: Checkpoint) -> Result<(), Error> {
+        self.replace(&checkpoint, || {
+            let head = Head::new(self.group, (self.env.generations)(), checkpoint.frontier);
+            Ok(vec![build(&self.env, head, &checkpoint)?])
+        })
+    }
+
+    /// Replaces the log with the one that `build` leaves in `<group>.new`, whose Raft log is empty.
+    pub(super) fn replace(
+        &self,
+        checkpoint: &Checkpoint,
+        build: impl FnOnce() -> Result<Vec<Segment>, Failure>,
+    ) -> Result<(), Error> {
         if checkpoint.frontier.next_index() != checkpoint.index
             || checkpoint.index == LogIndex::ZERO
         {
@@ -212,12 +228,17 @@ impl Log {
         let _maintenance = lock(&self.maintenance_lock);
         let _flush = lock(&self.flush_lock);
         self.flush_all()?;
-        let segment = self.reset_disk(&checkpoint).map_err(|err| self.failed(err))?;
+        let segments = self.reset_disk(checkpoint, build).map_err(|err| self.failed(err))?;
         let freed = {
             let mut state = self.state();
             let freed = state.clear_cache();
             state.segments.drain(..).for_each(|segment| segment.kill());
-            state.segments.push_back(Arc::new(segment));
+            state.released = if segments.len() > 1 {
+                Released::up_to(checkpoint.index)
+            } else {
+                Released::default()
+            };
+            state.segments.extend(segments.into_iter().map(Arc::new));
             state.planned.clear();
             state.unindexed.clear();
             state.checkpoints.clear();
@@ -237,17 +258,19 @@ impl Log {
         Ok(())
     }
 
-    fn reset_disk(&self, checkpoint: &Checkpoint) -> Result<Segment, Failure> {
+    fn reset_disk(
+        &self,
+        checkpoint: &Checkpoint,
+        build: impl FnOnce() -> Result<Vec<Segment>, Failure>,
+    ) -> Result<Vec<Segment>, Failure> {
         // First make sure that `votes.log` records no entries from the checkpoint on as synced. The
         // new log is empty, so recovery would report such entries as lost.
         self.env.votes.try_lower_mark(self.group, checkpoint.index)?;
-        let generation = (self.env.generations)();
-        let head = Head { group: self.group, generation, log_tail: checkpoint.frontier };
-        let segment = build(&self.env, head, checkpoint)?;
+        let segments = build()?;
         // Mark the old segments as deleted, so that readers don't open their paths. Once the
         // directory is replaced, those paths may refer to files of the new log.
         self.state().segments.iter().for_each(|segment| segment.kill());
         switch(&self.env, self.group)?;
-        Ok(segment)
+        Ok(segments)
     }
 }

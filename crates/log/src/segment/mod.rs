@@ -129,6 +129,10 @@ impl Segment {
         self.head.log_tail.next_offset
     }
 
+    pub(crate) const fn is_merged(&self) -> bool {
+        self.head.merged_end.is_some()
+    }
+
     pub(crate) fn end(&self) -> u64 {
         self.end.load(Ordering::Acquire)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tidelog_log::disk::Disk;
-use tidelog_log::sim::SimDisk;
+use tidelog_log::sim::{Action, Fault, SimDisk};
 use tidelog_log::{
     CompactLimits, CompactStep, Compacted, Compaction, Kind, Log, NewEntry, Scrub, Scrubbed,
 };
@@ -20,7 +20,7 @@ use crate::support::*;
 pub(crate) type Model = BTreeMap<u64, (Option<String>, Option<String>)>;
 
 /// A batch of these records, which may be compressed.
-fn keyed(records: &[(Option<String>, Option<String>)], codec: Codec) -> Bytes {
+pub(crate) fn keyed(records: &[(Option<String>, Option<String>)], codec: Codec) -> Bytes {
     let mut builder = Builder::new();
     for (key, value) in records {
         let key = key.as_ref().map(String::as_bytes);
@@ -68,7 +68,7 @@ pub(crate) fn append(log: &Log, rng: &mut Rng, model: &mut Model) {
 }
 
 /// Reads all records from `from` on, and checks that the read reaches the end of the log.
-fn read_from(log: &Log, from: u64) -> Model {
+pub(crate) fn read_from(log: &Log, from: u64) -> Model {
     let (mut place, end) = (Offset(from), log.written_end());
     let mut seen = Model::new();
     while place < end {
@@ -93,7 +93,7 @@ fn read_from(log: &Log, from: u64) -> Model {
 }
 
 /// The records that should remain after compacting up to `goal`.
-fn expected(model: &Model, goal: Compacted) -> Model {
+pub(crate) fn expected(model: &Model, goal: Compacted) -> Model {
     let (to, tombstones_to) = (goal.to.0, goal.tombstones_to.0);
     let mut newest = BTreeMap::new();
     for (offset, (key, _)) in model.range(..to) {
@@ -112,13 +112,13 @@ fn expected(model: &Model, goal: Compacted) -> Model {
 }
 
 /// Asserts that two sets of records are equal, printing only the first difference.
-fn same(read: &Model, expected: &Model, what: &str) {
+pub(crate) fn same(read: &Model, expected: &Model, what: &str) {
     let first = read.iter().zip(expected).find(|(read, expected)| read != expected);
     assert_eq!(first, None, "{what}");
     assert_eq!(read.len(), expected.len(), "{what}");
 }
 
-fn scrubbed(log: &Arc<Log>) {
+pub(crate) fn scrubbed(log: &Arc<Log>) {
     let mut pass = Scrub::new(Arc::clone(log));
     loop {
         match pass.step(2_000).unwrap() {
@@ -131,7 +131,7 @@ fn scrubbed(log: &Arc<Log>) {
 }
 
 /// Picks a random compaction goal. Usually it covers all closed segments, as a leader's goal does.
-fn goal(log: &Log, rng: &mut Rng) -> Compacted {
+pub(crate) fn goal(log: &Log, rng: &mut Rng) -> Compacted {
     let segments = log.segments();
     let at = if rng.below(3) == 0 {
         rng.below(segments.len() as u64) as usize
@@ -241,7 +241,7 @@ fn a_compacted_entry_of_another_history_is_rejected() {
 }
 
 #[test]
-fn a_pass_whose_keys_do_not_fit_goes_on_with_the_next() {
+fn keys_that_fit_neither_in_memory_nor_on_disk_take_several_passes() {
     let disk = SimDisk::new();
     let log = Node::start(&disk).segment_bytes(1500).create();
     let (mut rng, mut model) = (Rng(3), Model::new());
@@ -253,6 +253,12 @@ fn a_pass_whose_keys_do_not_fit_goes_on_with_the_next() {
         tombstones_to: Offset(log.segments().last().unwrap().base_offset.0 / 2),
     };
     let limits = CompactLimits { keys_bytes_max: 600, inflate_bytes_max: 1 << 20 };
+    disk.fail_with_enospc(Fault {
+        action: Action::Write,
+        path: "keys.".into(),
+        after: 0,
+        times: u64::MAX,
+    });
     let mut passes = 0;
     while log.compacted() != goal {
         let before = log.compacted();
@@ -368,7 +374,7 @@ fn rewritten(disk: &SimDisk) -> bool {
 }
 
 /// Runs a compaction pass until it finishes or fails.
-fn finish(mut pass: Compaction) -> Result<(), tidelog_log::Error> {
+pub(crate) fn finish(mut pass: Compaction) -> Result<(), tidelog_log::Error> {
     while !matches!(pass.step(400)?, CompactStep::Over(_)) {}
     Ok(())
 }

@@ -13,6 +13,8 @@ mod faults;
 mod full;
 mod golden;
 mod journal;
+mod many_keys;
+mod merging;
 mod page_cache;
 mod preallocation;
 mod read;

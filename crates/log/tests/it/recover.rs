@@ -204,7 +204,7 @@ fn a_newer_format_is_rejected_with_a_sentence() {
     let crc = crc32c::crc32c(&head).to_be_bytes();
     file.write_at(&[IoSlice::new(&head), IoSlice::new(&crc)], 0).unwrap();
     let err = Node::start(&disk).try_open().unwrap_err();
-    assert!(matches!(err, OpenError::NewerFormat { format: 3, supported: 1, .. }), "{err}");
+    assert!(matches!(err, OpenError::NewerFormat { format: 3, supported: 2, .. }), "{err}");
     assert!(err.to_string().ends_with("start a newer version"), "{err}");
 }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use serde::Serialize;
 use tidelog_log::Kind;
 use tidelog_log::disk::OsDisk;
-use tidelog_log::dump::{self, Damage, DumpedEntry, SegmentHead};
+use tidelog_log::dump::{self, Damage, DumpedEntry};
 use tidelog_types::Timestamp;
 use tidelog_types::batch::Info;
 
@@ -20,6 +20,9 @@ struct SegmentView {
     group: String,
     bytes: u64,
     first_index: u64,
+    /// Only for a merged segment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    merged_end_index: Option<u64>,
     base_offset: u64,
     next_offset: u64,
     generation: String,
@@ -88,7 +91,7 @@ const COLUMNS: &[Column] = &[
 
 pub(super) fn run(globals: &Globals, file: &Path, verify: bool) -> Result<ExitCode, Failure> {
     let segment = dump::segment(&OsDisk, file).map_err(|error| super::not_opened(&error))?;
-    let mut view = SegmentView::new(file, segment.head());
+    let mut view = SegmentView::new(file, &segment);
     let mut entries = Vec::new();
     for found in segment {
         match found
@@ -118,13 +121,15 @@ pub(super) fn run(globals: &Globals, file: &Path, verify: bool) -> Result<ExitCo
 }
 
 impl SegmentView {
-    fn new(file: &Path, head: &SegmentHead) -> Self {
+    fn new(file: &Path, segment: &dump::Segment) -> Self {
+        let head = segment.head();
         let frontier = head.frontier;
         Self {
             file: file.display().to_string(),
             group: head.group.to_string(),
             bytes: head.bytes,
             first_index: frontier.next_index().0,
+            merged_end_index: segment.merged_end().map(|end| end.0),
             base_offset: frontier.next_offset.0,
             next_offset: frontier.next_offset.0,
             generation: format!("{:016x}", head.generation),
@@ -151,6 +156,9 @@ impl SegmentView {
             ("offsets", format!("{}..{}", self.base_offset, self.next_offset)),
             ("generation", self.generation.clone()),
         ]);
+        if let Some(end) = self.merged_end_index {
+            page = page.sentence(format!("merged segment: it has the records that remain of Raft entries below {end}, and numbers its own entries"));
+        }
         if let Some(entries) = &self.entries {
             page = page.table(COLUMNS, entries.iter().map(|entry| entry.cells(zone)));
         }

@@ -1,48 +1,46 @@
 //! Log compaction, which keeps only the newest record of each key, like Kafka's log cleaner.
 //!
-//! A pass first reads the records appended since the last pass, and builds a map from each key to
-//! its newest offset. It then visits the closed segments, oldest first, and rewrites those that
-//! hold a superseded record or an expired tombstone. Records are removed from inside their batches
-//! and every entry stays, so the Raft log has no gaps.
+//! A pass first finds the newest offset of each key ([`survey`]). It then visits the closed segments,
+//! oldest first, and rewrites those from which its [`rule`] removes anything. In the Raft log, records
+//! are removed from inside their batches and every entry stays. Released segments are [`merge`]d
+//! instead, which keeps only the batches with records.
 //!
-//! The records of an aborted transaction supersede nothing, and are all removed. Markers stay. If the
-//! new records include transactional ones, the pass reads ahead to their markers before it adds
-//! their keys to the map.
+//! The records of an aborted transaction supersede nothing, and are all removed. A marker expires like
+//! a tombstone, once its transaction has no records left and its segment is released.
 //!
 //! Invariants:
-//! - Within the range that the map covers, a key's newest record is never removed, unless it is an
+//! - Within the range that the survey covers, a key's newest record is never removed, unless it is an
 //!   expired tombstone.
 //! - Segments are rewritten oldest first, and each is durable before the next. So even after a
-//!   crash, a tombstone is never removed before the records that it supersedes.
+//!   crash, a tombstone or a marker is never removed before the records that it applies to.
 //! - A pass only considers committed records, so a Raft truncation cannot affect them.
 //! - Below the offset that a pass has reached, aborted batches are empty.
 
-use std::collections::HashMap;
+mod merge;
+mod rule;
+mod runs;
+mod sorter;
+mod survey;
+
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-use smallvec::SmallVec;
-use tidelog_types::batch::{self, BatchError, BatchKind, BatchView, Info, Keyed};
-use tidelog_types::transaction::AbortedSet;
-use tidelog_types::{LogIndex, Offset, canary};
+use tidelog_types::batch::SharedBatch;
+use tidelog_types::{LogIndex, Offset};
 
+use self::rule::{Bookmark, Markers, Rule};
+use self::survey::Survey;
 use super::Log;
 use super::compacted::Compacted;
 use super::rewrite::{Closed, Rewrite};
-use crate::entry::{Entry, Header, Kind, NewEntry};
-use crate::envelope::Part;
 use crate::error::Error;
-
-/// The memory that compaction uses for each record key that it tracks, in addition to the key
-/// itself.
-const KEY_BYTES: usize = 64;
 
 /// The memory limits of a compaction pass.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactLimits {
     /// The most bytes of memory that a compaction pass may use to track each key's newest offset.
-    /// When it reaches this limit, the pass compacts only the records that it has read so far. The
-    /// next pass continues from there, and has to read all segments again.
+    /// Beyond it, the pass sorts the keys in a temporary file.
     pub keys_bytes_max: usize,
     /// The maximum decompressed size of a batch. Larger batches are not compacted.
     pub inflate_bytes_max: usize,
@@ -76,74 +74,76 @@ pub enum CompactStep {
 pub struct Compaction {
     log: Arc<Log>,
     since: u64,
+    /// It keeps everything until the survey has finished.
     rule: Rule,
-    /// The offsets up to which this pass should compact the log. The pass stops earlier if it
-    /// reaches its memory limit for tracking keys.
     goal: Compacted,
+    merge_window: Option<Duration>,
     phase: Phase,
     report: CompactReport,
 }
 
-/// Decides which records a compaction pass keeps and which it removes.
-#[derive(Debug)]
-struct Rule {
-    limits: CompactLimits,
-    /// The newest offset of each key, among the records from the end of the previous compaction
-    /// pass up to `end`.
-    newest: HashMap<Bytes, Offset>,
-    keys_bytes: usize,
-    /// Records at or above this offset are kept.
-    end: Offset,
-    /// Tombstones below this offset are removed.
-    tombstones_to: Offset,
-    /// The aborted transactions among the new records. `None` until the pass meets a transaction.
-    aborted: Option<AbortedSet>,
-}
-
 #[derive(Debug)]
 enum Phase {
-    /// The pass is building the map from keys to their newest offsets, and reads this entry next.
-    Keys(LogIndex),
-    /// The pass is reading ahead to find the aborted transactions, and reads the entry `next`. It
-    /// continues with the keys at `resume`.
-    Markers { next: LogIndex, resume: LogIndex },
+    Survey(Box<Survey>),
     /// The pass is about to pick the next segment: the first that starts at or after this index.
     Segment(LogIndex),
-    /// The pass is checking whether the segment `closed` has any record to remove. `next` is the
-    /// index of the entry at which the check continues.
-    Check { closed: Closed, next: LogIndex },
-    /// Rewriting a segment.
+    /// The pass is checking whether the segment `closed` has anything to remove, and continues at `next`.
+    Check {
+        closed: Closed,
+        next: Offset,
+        start: Box<Bookmark>,
+    },
+    /// Rewriting a segment of the Raft log.
     Write(Box<Rewrite>),
+    /// Rewriting released segments.
+    Merge(Box<Rewrite>),
     /// Nothing is left to do.
     Over,
 }
 
+/// The reads of one step.
+struct Reads {
+    log: Arc<Log>,
+    bytes_max: usize,
+    bytes: u64,
+}
+
 impl Compaction {
     /// Starts a pass that compacts the log up to the offsets in `goal`, which must cover only
-    /// committed records outside open transactions. Records above [`Compacted::to`] and records in the active segment are
-    /// kept.
+    /// committed records outside open transactions. Records above [`Compacted::to`] and records in
+    /// the active segment are kept. The pass also merges the released segments.
     #[must_use]
     pub fn new(log: Arc<Log>, goal: Compacted, limits: CompactLimits) -> Self {
         let since = log.uncompactions();
-        let done = log.compacted();
-        let (from, end) = {
-            let state = log.state();
-            let behind = state.segments.partition_point(|s| s.base_offset() <= done.to);
-            let from = state.segments[behind.saturating_sub(1)].first_index();
-            // The records below the log start offset are already deleted, so treat that range as
-            // compacted.
-            (from, done.to.max(state.first().base_offset().min(goal.to)))
+        // Earlier passes had to keep the expired markers of segments that were in the Raft log.
+        let phase = if goal != log.compacted() || log.has_unmerged_below(goal.tombstones_to) {
+            Phase::Survey(Box::new(Survey::new(&log, goal, limits)))
+        } else {
+            Phase::Segment(LogIndex::ZERO)
         };
-        let rule = Rule {
-            limits,
-            newest: HashMap::new(),
-            keys_bytes: 0,
-            end,
-            tombstones_to: goal.tombstones_to,
-            aborted: None,
-        };
-        let phase = Phase::Keys(from);
-        Self { log, since, rule, goal, phase, report: CompactReport::default() }
+        Self {
+            log,
+            since,
+            rule: Rule::default(),
+            goal,
+            merge_window: None,
+            phase,
+            report: CompactReport::default(),
+        }
+    }
+
+    /// Merges only segments that end within the same period of this length. Retention deletes whole
+    /// segments, so it would never delete old records that keep being merged with new ones.
+    #[must_use]
+    pub const fn with_merge_window(mut self, window: Option<Duration>) -> Self {
+        self.merge_window = window;
+        self
+    }
+
+    /// Whether a new pass has anything to do. Does no I/O.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        matches!(self.phase, Phase::Survey(_)) || self.has_merges()
     }
 
     /// Continues the compaction pass, processing about `bytes` bytes of the log. Blocks.
@@ -153,123 +153,118 @@ impl Compaction {
     /// concurrently, in which case the caller should start a new pass. Segments that were already
     /// rewritten stay compacted.
     pub fn step(&mut self, bytes: usize) -> Result<CompactStep, Error> {
-        let before = self.report.read;
-        self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Keys(next) => self.note_keys(next, bytes)?,
-            Phase::Markers { next, resume } => self.find_markers(next, resume, bytes)?,
-            Phase::Segment(from) => self.begin_segment(from)?,
-            Phase::Check { closed, next } => self.check_segment(closed, next, bytes)?,
-            Phase::Write(rewrite) => self.write(rewrite, bytes)?,
-            Phase::Over => Phase::Over,
-        };
+        let mut reads = Reads { log: Arc::clone(&self.log), bytes_max: bytes, bytes: 0 };
+        self.phase = self.advance(&mut reads).map_err(|err| match err {
+            Error::OutOfRange { .. } | Error::Purged { .. } => reads.gone(),
+            err => err,
+        })?;
+        self.report.read += reads.bytes;
+        self.report.removed = self.rule.removed;
         Ok(match self.phase {
             Phase::Over => CompactStep::Over(self.report),
-            _ => CompactStep::Read(self.report.read - before),
+            _ => CompactStep::Read(reads.bytes),
         })
     }
 
-    fn note_keys(&mut self, mut next: LogIndex, bytes: usize) -> Result<Phase, Error> {
-        let active = self.log.state().last().first_index();
-        if next >= active {
-            return Ok(Phase::Segment(LogIndex::ZERO));
-        }
-        for entry in self.load(next, active, bytes)? {
-            let end = entry.header.next_offset();
-            if end > self.goal.to || self.rule.is_full() {
-                return Ok(Phase::Segment(LogIndex::ZERO));
-            }
-            let has_transaction = || entry.body.batch_kinds().contains(&BatchKind::Transactional);
-            if end > self.rule.end && self.rule.aborted.is_none() && has_transaction() {
-                return Ok(Phase::Markers { next, resume: next });
-            }
-            next = entry.header.index().next();
-            if end > self.rule.end {
-                self.rule.note(&entry)?;
-                self.rule.end = end;
-            }
-        }
-        Ok(Phase::Keys(next))
-    }
-
-    /// Reads up to the goal, and then on until every transaction below the goal has ended.
-    fn find_markers(
-        &mut self,
-        mut next: LogIndex,
-        resume: LogIndex,
-        bytes: usize,
-    ) -> Result<Phase, Error> {
-        let entries = self.load(next, self.log.log_tail().next_index(), bytes)?;
-        let aborted = self.rule.aborted.get_or_insert_default();
-        for entry in entries {
-            let (end, is_below_goal) =
-                (entry.header.next_offset(), entry.header.base_offset < self.goal.to);
-            let batches = entry.batches.iter().zip(entry.body.batch_kinds());
-            for (info, kind) in batches.filter(|_| !entry.header.void) {
-                match is_below_goal {
-                    true => aborted.observe(info.producer_id, info.base_offset, kind),
-                    false => aborted.observe_later(info.producer_id, info.base_offset, kind),
+    fn advance(&mut self, reads: &mut Reads) -> Result<Phase, Error> {
+        match std::mem::replace(&mut self.phase, Phase::Over) {
+            Phase::Over => Ok(Phase::Over),
+            Phase::Survey(mut survey) => {
+                let rule = survey.step(reads)?;
+                let now = self.log.uncompactions();
+                // A repair can bring back aborted records, which the survey would take for committed.
+                if std::mem::replace(&mut self.since, now) != now {
+                    survey.restart(&self.log);
+                } else if let Some(rule) = rule {
+                    self.rule = rule;
+                    return Ok(Phase::Segment(LogIndex::ZERO));
                 }
+                Ok(Phase::Survey(survey))
             }
-            // Leave the rest to the next pass if the transactions take too much memory.
-            if aborted.iter().len() * KEY_BYTES > self.rule.limits.keys_bytes_max {
-                self.goal.to = self.goal.to.min(end);
-            }
-            if end >= self.goal.to && aborted.is_resolved() {
-                return Ok(Phase::Keys(resume));
-            }
-            next = entry.header.index().next();
+            Phase::Segment(from) => self.begin_segment(from),
+            Phase::Check { closed, next, start } => self.check_segment(closed, next, start, reads),
+            Phase::Write(rewrite) => self.write(rewrite, reads),
+            Phase::Merge(rewrite) => self.merge(rewrite, reads),
         }
-        Ok(Phase::Markers { next, resume })
     }
 
     fn begin_segment(&mut self, from: LogIndex) -> Result<Phase, Error> {
-        let first = {
-            let state = self.log.state();
-            let closed = state.segments.len() - 1;
-            let mut rest = state.segments.iter().take(closed);
-            rest.find(|segment| segment.first_index() >= from).cloned()
-        };
-        let Some(first) = first.filter(|first| first.base_offset() < self.rule.end) else {
+        let Some((segment, Some(_))) = self.log.segment_at_or_after(from) else {
             return self.finish();
         };
-        let closed = self.log.closed_segment(first.first_index())?;
-        let next = closed.segment.first_index();
-        Ok(Phase::Check { closed, next })
+        let closed = self.log.closed_segment(segment.first_index())?;
+        let next = segment.base_offset();
+        if self.is_merge_due(&closed) {
+            self.begin_rewrite(closed)
+        } else if next < self.rule.end {
+            Ok(Phase::Check { closed, next, start: Box::new(self.rule.bookmark.clone()) })
+        } else if self.is_released(&closed) {
+            Ok(Phase::Segment(closed.end.next_index()))
+        } else {
+            self.finish()
+        }
     }
 
     fn check_segment(
         &mut self,
         closed: Closed,
-        mut next: LogIndex,
-        bytes: usize,
+        mut next: Offset,
+        start: Box<Bookmark>,
+        reads: &mut Reads,
     ) -> Result<Phase, Error> {
-        let end = closed.end.next_index();
-        for entry in self.load(next, end, bytes)? {
-            if self.rule.removes_from(&entry)? {
-                return Ok(Phase::Write(Box::new(Rewrite::begin(&self.log, closed)?)));
-            }
-            next = entry.header.index().next();
+        let end = closed.end.next_offset.min(self.rule.end);
+        if next >= end {
+            return Ok(Phase::Segment(closed.end.next_index()));
         }
-        Ok(if next < end { Phase::Check { closed, next } } else { Phase::Segment(end) })
+        let markers = if self.is_released(&closed) { Markers::Expire } else { Markers::Stay };
+        for batch in reads.batches(next..closed.end.next_offset)? {
+            next = batch.next_offset();
+            if self.rule.removes_from(&batch, markers)? {
+                self.rule.bookmark = *start;
+                return self.begin_rewrite(closed);
+            }
+        }
+        Ok(Phase::Check { closed, next, start })
     }
 
-    fn write(&mut self, mut rewrite: Box<Rewrite>, bytes: usize) -> Result<Phase, Error> {
+    fn begin_rewrite(&self, closed: Closed) -> Result<Phase, Error> {
+        Ok(if self.is_released(&closed) {
+            Phase::Merge(Box::new(Rewrite::begin_merge(&self.log, closed)?))
+        } else {
+            Phase::Write(Box::new(Rewrite::begin(&self.log, closed)?))
+        })
+    }
+
+    fn write(&mut self, mut rewrite: Box<Rewrite>, reads: &mut Reads) -> Result<Phase, Error> {
         let missing = rewrite.missing();
         if missing.is_empty() {
-            let (old, new) = (rewrite.segment().end(), rewrite.bytes());
-            self.report.written += new;
-            self.report.freed += old.saturating_sub(new);
-            rewrite.finish(|| Ok(()))?;
-            return Ok(Phase::Segment(missing.start));
+            return self.replace(*rewrite);
         }
-        let mut run = Vec::new();
-        for entry in self.load(missing.start, missing.end, bytes)? {
-            let (entry, removed) = self.rule.apply(entry)?;
-            self.report.removed += removed;
-            run.push(entry);
+        let entries = self.log.load(missing, reads.bytes_max)?;
+        if entries.is_empty() {
+            return Err(reads.gone());
         }
-        rewrite.push(run)?;
+        reads.bytes += entries
+            .iter()
+            .flat_map(|entry| &entry.batches)
+            .map(|info| u64::from(info.bytes))
+            .sum::<u64>();
+        rewrite.push(
+            entries
+                .into_iter()
+                .map(|entry| self.rule.apply_to_entry(entry))
+                .collect::<Result<_, _>>()?,
+        )?;
         Ok(Phase::Write(rewrite))
+    }
+
+    fn replace(&mut self, rewrite: Rewrite) -> Result<Phase, Error> {
+        let next = rewrite.end().next_index();
+        let old = rewrite.old_bytes();
+        let new = rewrite.finish(|| Ok(()))?;
+        self.report.written += new;
+        self.report.freed += old.saturating_sub(new);
+        Ok(Phase::Segment(next))
     }
 
     fn finish(&mut self) -> Result<Phase, Error> {
@@ -282,173 +277,21 @@ impl Compaction {
             let noted = self.log.note_compacted(reached, self.since);
             noted.map_err(Error::io("save the compaction progress of", &self.log.dir))?;
         }
+        // Free the keys and delete their file on this thread, which may block.
+        self.rule = Rule { removed: self.rule.removed, ..Rule::default() };
         Ok(Phase::Over)
     }
-
-    /// Loads about `bytes` of entries starting at `from`, and at least one entry.
-    fn load(&mut self, from: LogIndex, end: LogIndex, bytes: usize) -> Result<Vec<Entry>, Error> {
-        let entries = self.log.load(from..end, bytes)?;
-        if entries.is_empty() {
-            return Err(Error::Gone { index: from });
-        }
-        let batches = entries.iter().flat_map(|entry| &entry.batches);
-        self.report.read += batches.map(|info| u64::from(info.bytes)).sum::<u64>();
-        Ok(entries)
-    }
 }
 
-impl Rule {
-    fn is_full(&self) -> bool {
-        self.keys_bytes >= self.limits.keys_bytes_max
+impl Reads {
+    /// Reads at least one batch of `offsets`, which must end at the end of a batch.
+    fn batches(&mut self, offsets: Range<Offset>) -> Result<Vec<SharedBatch>, Error> {
+        let batches = self.log.read_shared(offsets.start, offsets.end, self.bytes_max)?;
+        self.bytes += batches.iter().map(|batch| batch.size() as u64).sum::<u64>();
+        if batches.is_empty() { Err(self.gone()) } else { Ok(batches) }
     }
 
-    /// Adds the keys of an entry's records to the map from keys to their newest offsets.
-    fn note(&mut self, entry: &Entry) -> Result<(), Error> {
-        let mut added = 0;
-        for (info, part) in batches(entry)? {
-            if self.is_aborted(&info, &part) && !canary!(AbortedKeysCompact) {
-                continue;
-            }
-            let newest = &mut self.newest;
-            each_key(&info, &part, self.limits.inflate_bytes_max, |offset, record| {
-                let Some(key) = record.key else { return };
-                match newest.get_mut(key) {
-                    Some(newest) => *newest = offset,
-                    None => {
-                        newest.insert(Bytes::copy_from_slice(key), offset);
-                        added += key.len() + KEY_BYTES;
-                    }
-                }
-            });
-        }
-        self.keys_bytes += added;
-        Ok(())
+    fn gone(&self) -> Error {
+        Error::Gone { index: self.log.first_index() }
     }
-
-    /// Whether a batch belongs to an aborted transaction.
-    fn is_aborted(&self, info: &Info, part: &[u8]) -> bool {
-        let contains = |aborted: &AbortedSet| aborted.contains(info.producer_id, info.base_offset);
-        BatchKind::of(part) == BatchKind::Transactional
-            && self.aborted.as_ref().is_some_and(contains)
-    }
-
-    /// Whether to keep a record. Records without a key are always kept.
-    fn keeps(&self, offset: Offset, record: &Keyed<'_>) -> bool {
-        let Some(key) = record.key else { return true };
-        if offset >= self.end {
-            return true;
-        }
-        let is_over = record.is_tombstone && offset < self.tombstones_to;
-        match self.newest.get(key) {
-            Some(newest) if canary!(CompactionTakesNewest) => offset < *newest,
-            Some(newest) if offset < *newest => false,
-            _ => !is_over,
-        }
-    }
-
-    /// Whether compaction would remove any record from this entry.
-    fn removes_from(&mut self, entry: &Entry) -> Result<bool, Error> {
-        if entry.header.base_offset >= self.end {
-            return Ok(false);
-        }
-        let mut takes = false;
-        for (info, part) in batches(entry)? {
-            let is_aborted = self.is_aborted(&info, &part);
-            let is_decoded =
-                each_key(&info, &part, self.limits.inflate_bytes_max, |offset, record| {
-                    takes |= is_aborted || !self.keeps(offset, record);
-                });
-            if !is_decoded {
-                self.keep_tombstones_from(entry.header.base_offset);
-            }
-        }
-        Ok(takes)
-    }
-
-    /// Keeps all tombstones from `offset` on. Called when the batch at `offset` cannot be decoded,
-    /// and so cannot be compacted. That batch may hold old values of keys that were deleted later.
-    /// Removing their tombstones would bring those values back.
-    fn keep_tombstones_from(&mut self, offset: Offset) {
-        self.tombstones_to = self.tombstones_to.min(offset);
-    }
-
-    /// Returns the compacted entry and the number of records removed from it.
-    fn apply(&mut self, entry: Entry) -> Result<(NewEntry, u64), Error> {
-        let mut parts = entry.body.load()?;
-        let mut removed = 0;
-        let mut now = SmallVec::<[Part; 1]>::new();
-        for (info, part) in batches(&entry)? {
-            now.push(Part { bytes: info.bytes, crc: info.crc });
-            let at = now.len() - 1;
-            match self.retain(&info, &part) {
-                Ok(Some((left, gone))) => {
-                    parts[at] = left;
-                    removed += gone;
-                }
-                Ok(None) => {}
-                Err(_) => self.keep_tombstones_from(entry.header.base_offset),
-            }
-        }
-        let Header { position, kind, append_time, ordinal, chain, .. } = entry.header;
-        let original = match entry.original {
-            Some(original) => Some(original),
-            None => (removed > 0).then_some(now),
-        };
-        let expect_chain = Some(chain);
-        let body = parts;
-        let entry = NewEntry { position, kind, append_time, ordinal, body, expect_chain, original };
-        Ok((entry, removed))
-    }
-
-    /// Returns the compacted batch and the number of records removed, or `None` if it is unchanged.
-    /// An error means that this broker cannot decompress the batch. The caller does not treat that
-    /// as corruption, and keeps the batch as it is.
-    fn retain(&self, info: &Info, part: &Bytes) -> Result<Option<(Bytes, u64)>, BatchError> {
-        let view = BatchView::new(part)?;
-        if view.is_control() {
-            return Ok(None);
-        }
-        let (base, is_aborted, mut gone) = (view.base_offset(), self.is_aborted(info, part), 0);
-        let left = batch::retain(part, self.limits.inflate_bytes_max, |record| {
-            let keeps = !is_aborted && self.keeps(placed(info, base, record.offset), &record);
-            gone += u64::from(!keeps);
-            keeps
-        });
-        Ok(left?.map(|left| (left, gone)))
-    }
-}
-
-/// Returns the record batches of an entry, each with a header that has its assigned offsets. The
-/// list is empty if the log ignores the entry's records ([`Header::void`]), because such records
-/// have no offsets.
-fn batches(entry: &Entry) -> Result<Vec<(Info, Bytes)>, Error> {
-    if entry.header.kind != Kind::Records || entry.header.void {
-        return Ok(Vec::new());
-    }
-    let parts = entry.body.load()?;
-    Ok(entry.batches.iter().copied().zip(parts).collect())
-}
-
-/// Calls `each` with the offset and key of every record in a batch, skipping control batches.
-/// Returns `false` if some records could not be decompressed or decoded.
-fn each_key(
-    info: &Info,
-    part: &Bytes,
-    inflate_bytes_max: usize,
-    mut each: impl FnMut(Offset, &Keyed<'_>),
-) -> bool {
-    let Ok(view) = BatchView::new(part) else { return false };
-    if view.is_control() {
-        return true;
-    }
-    let base = view.base_offset();
-    let each = |record: Keyed<'_>| each(placed(info, base, record.offset), &record);
-    batch::each_key(part, inflate_bytes_max, each).is_ok()
-}
-
-/// Converts a decoded record's `offset` to its real offset in the partition. A cached batch may
-/// still have the base offset that its producer sent (`base`), and its records are decoded relative
-/// to that. `info` has the base offset that the log assigned.
-fn placed(info: &Info, base: Offset, offset: Offset) -> Offset {
-    info.base_offset.plus(offset.0 - base.0)
 }

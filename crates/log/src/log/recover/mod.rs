@@ -17,6 +17,8 @@
 //! marker file (see [`super::torn`]). The replica then compares its log with the other replicas
 //! before it votes.
 
+mod merged;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -141,6 +143,7 @@ impl Recovery<'_> {
         let segments = self.segments(&mut names)?;
         self.sweep(&names, segments[0].first_index())?;
         let base = self.load_checkpoints(&names, &segments)?;
+        let released = self.released(&segments)?;
         let synced = self.scan(&segments, base)?;
         if synced.next_index() < self.mark && !canary!(CorruptTakenForTorn) {
             let last = &segments[segments.len() - 1];
@@ -150,6 +153,7 @@ impl Recovery<'_> {
         }
         self.env.disk.sync_dir(&self.dir).map_err(self.io("sync directory", &self.dir))?;
         let mut state = State::new(segments, synced);
+        state.released = released;
         let compacted = Compacted::load(&*self.env.disk, &self.dir);
         state.compacted = compacted.map_err(self.io("read", &self.dir))?;
         Ok(state)
@@ -184,9 +188,15 @@ impl Recovery<'_> {
     fn segments(&self, names: &mut Names) -> Result<VecDeque<Arc<Segment>>, OpenError> {
         let mut segments = VecDeque::with_capacity(names.logs.len());
         for index in names.logs.clone() {
+            if !names.logs.contains(&index) {
+                continue;
+            }
             let is_last = names.logs.last() == Some(&index);
             match self.segment(index, is_last)? {
-                Some(segment) => segments.push_back(Arc::new(segment)),
+                Some(segment) => {
+                    self.finish_merge(&segment, names)?;
+                    segments.push_back(Arc::new(segment));
+                }
                 // The last segment's header is incomplete. A header is synced before any entry is
                 // written, so this file had no entries and can be removed.
                 None if is_last && names.logs.len() > 1 && index >= self.mark => {
@@ -270,8 +280,15 @@ impl Recovery<'_> {
         segments: &VecDeque<Arc<Segment>>,
     ) -> Result<usize, OpenError> {
         let mut base = 0;
+        let is_only_start = |n: usize| {
+            segments[n - 1].is_merged()
+                && names.checkpoints.last() == Some(&segments[n].first_index())
+        };
         for (n, segment) in segments.iter().enumerate() {
             let index = segment.first_index();
+            if segment.is_merged() {
+                continue;
+            }
             if index == LogIndex::ZERO {
                 segment.set_has_checkpoint();
                 continue;
@@ -287,7 +304,7 @@ impl Recovery<'_> {
                     // This checkpoint is corrupt, but the log needs only its first segment's
                     // checkpoint, so delete the file. The state machine recreates it if it applies
                     // this part of the log again.
-                    Err(_) if n > 0 => {
+                    Err(_) if n > 0 && !is_only_start(n) => {
                         self.env.disk.remove_file(&path).map_err(self.io("remove", &path))?;
                         self.damaged_starts.push(index);
                     }

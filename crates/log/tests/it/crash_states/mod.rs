@@ -8,6 +8,7 @@
 mod check;
 mod creation;
 mod liar;
+mod merging;
 mod script;
 
 use std::collections::HashSet;
