@@ -46,6 +46,8 @@ pub(super) struct Leader<'a> {
     committed_at: Instant,
     /// The objects that will replace the archive of a compacted log.
     rewrite: Option<Manifest>,
+    /// The size of the local log at the last rewrite of this term.
+    rewritten_log_bytes: u64,
     sweeper: Sweeper,
 }
 
@@ -82,6 +84,7 @@ impl<'a> Leader<'a> {
             listed: None,
             committed_at: Instant::now(),
             rewrite: None,
+            rewritten_log_bytes: u64::MAX,
             sweeper: Sweeper::new(&worker.cx),
         }
     }

@@ -1,7 +1,10 @@
-//! Replaces the archive of a compacted log, once most of it is superseded.
+//! Replaces the archive of a compacted log, once most of it is superseded. With
+//! `max.compaction.lag.ms` it does so after every compaction, so that erased values leave the store too.
 //!
 //! The leader uploads its whole log again, one object per step, and swaps all rows in one commit. It
 //! reads past the compaction goal, so that every removed record has its successor in the new archive.
+
+use std::cmp::Ordering;
 
 use tidelog_state::archive::Manifest;
 use tracing::info;
@@ -32,6 +35,7 @@ impl Leader<'_> {
         let goal = self.partition.watermarks().progress.compaction.to;
         if manifest.end() >= end.max(goal) && !self.has_deleted_values(&manifest) {
             self.commit(manifest).await?;
+            self.rewritten_log_bytes = self.partition.log_bytes();
             self.rewrite = None;
             info!(group = %self.group(), bytes = self.partition.archive().extent.bytes, "replaced the archive of a compacted log");
         }
@@ -42,16 +46,23 @@ impl Leader<'_> {
         let archive = self.partition.archive();
         let mut next = Manifest::default();
         next.compacted_to = self.partition.compacted_to();
-        let is_bloated = archive.extent.bytes / 2 > self.partition.log_bytes();
+        let log_bytes = self.partition.log_bytes();
+        let is_bloated = archive.extent.bytes / 2 > log_bytes;
+        let config = self.cx.cluster.machine().topic_config(self.group().topic);
+        let has_deadline = config.and_then(|config| config.compaction?.lag_max).is_some();
         if next.compacted_to.0 == 0
             || archive.may_be_only_copy(self.log_start())
-            || (self.is_compacted() && !is_bloated)
+            || (self.is_compacted() && !is_bloated && !has_deadline)
         {
             return Ok(None);
         }
         let current = self.remote().manifest(&archive).await?;
-        let is_due = next.compacted_to > current.compacted_to
-            && (is_bloated || self.has_deleted_values(&current));
+        let is_due = match next.compacted_to.cmp(&current.compacted_to) {
+            Ordering::Greater => is_bloated || has_deadline || self.has_deleted_values(&current),
+            // Tombstones and markers have expired since the last rewrite.
+            Ordering::Equal => is_bloated && log_bytes < self.rewritten_log_bytes / 2,
+            Ordering::Less => false,
+        };
         Ok(is_due.then_some(next))
     }
 }
