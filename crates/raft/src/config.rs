@@ -14,7 +14,7 @@ use tidelog_log as log;
 use tidelog_state::{group, metadata, partition, transaction};
 use tidelog_types::batch::Info;
 use tidelog_types::canary;
-use tidelog_types::{LogIndex, LogPosition, NodeId, Term, Timestamp};
+use tidelog_types::{LogIndex, LogPosition, NodeId, Offset, Term, Timestamp};
 
 use crate::runtime::Runtime;
 
@@ -50,7 +50,6 @@ pub(crate) type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<Typ
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-pub(crate) type SnapshotData = log::Checkpoint;
 pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 pub(crate) type Members = Membership<NodeId, ()>;
 pub(crate) type Payload = EntryPayload<Proposal, Members>;
@@ -174,6 +173,22 @@ impl RaftEntry for Entry {
             EntryPayload::Membership(members) => Some(members.clone()),
             EntryPayload::Blank | EntryPayload::Normal(_) => None,
         }
+    }
+}
+
+/// A Raft snapshot. That of a compacted partition also includes the records before its checkpoint.
+#[derive(Clone, Debug)]
+pub(crate) struct SnapshotData {
+    pub(crate) checkpoint: log::Checkpoint,
+    /// The base offsets of the sender's segments with those records.
+    pub(crate) segments: Vec<Offset>,
+    /// The receiver's copy of them, unless its log has them already.
+    pub(crate) copy: Option<Arc<log::CopiedLog>>,
+}
+
+impl From<log::Checkpoint> for SnapshotData {
+    fn from(checkpoint: log::Checkpoint) -> Self {
+        Self { checkpoint, segments: Vec::new(), copy: None }
     }
 }
 

@@ -3,7 +3,8 @@
 //! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored. From
 //! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas. From folder 8 on, the
 //! data has transactions, from folder 9 on, queues, from folder 12 on, priorities, from folder 13
-//! on, mirrors, and from folder 14 on, tiered topics with their `bucket`.
+//! on, mirrors, and from folder 14 on, tiered topics with their `bucket`. Folder 15 adds a merged
+//! segment.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test
 //! --workspace --test e2e formats` adds a new directory. Never modify an existing one.
@@ -19,11 +20,13 @@ mod security;
 mod tiering;
 mod transactions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use tidelog_log::disk::OsDisk;
+use tidelog_log::dump;
 use tokio::time::sleep;
 
 use crate::command::{Ended, run, run_with};
@@ -118,6 +121,31 @@ async fn data_of_every_format_is_read() {
         assert_eq!(read.lines().count(), records + 1, "{read}");
         assert!(read.lines().last().unwrap().contains("one more"), "{read}");
         ask(&stage, &["group", "seek", "readers", "--to", "start", "--yes"], b"");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_compacted_topics_of_every_release_are_merged_once_the_upgrade_is_finalized() {
+    for folder in ["3", "10", "14"].map(|name| home().join(name)) {
+        let quick = "storage.clean_every = '100ms'".parse().unwrap();
+        let mut stage = Stage::with(1, |setup| setup.settings = quick).await;
+        copy(&folder.join("data"), stage.cluster.broker(1).data_dir());
+        let mut variables = if folder.join("security.txt").exists() {
+            security::variables()
+        } else {
+            BTreeMap::new()
+        };
+        variables.extend(tiering::copy_bucket(&folder, &stage));
+        kafka::enable(&mut stage, variables);
+        stage.start_all().await;
+        sleep(Duration::from_secs(1)).await;
+        assert!(!has_merged_segment(&stage), "the release could not open this");
+        let before = ask(&stage, OF_VIEWS, b"").stdout;
+        ask(&stage, &["cluster", "finalize-upgrade", "--yes"], b"");
+        until("a segment is merged", async || has_merged_segment(&stage)).await;
+        stage.cluster.kill_all().unwrap();
+        stage.start_all().await;
+        assert_eq!(ask(&stage, OF_VIEWS, b"").stdout, before);
     }
 }
 
@@ -303,10 +331,17 @@ async fn compacted(stage: &Stage) {
         ask(stage, OF_VIEWS, b"").stdout.lines().count() < number
     })
     .await;
+    until("a segment is merged", async || has_merged_segment(stage)).await;
     // Turn compaction off, so that the data does not change on the next start.
     let set = ["--set", "cleanup.policy=delete", "--set", "retention.ms=-1"];
     ask(stage, &[&["topic", "config", "views"], &set[..]].concat(), b"");
     sleep(Duration::from_secs(1)).await;
+}
+
+fn has_merged_segment(stage: &Stage) -> bool {
+    let files = files(stage.cluster.broker(1).data_dir());
+    let logs = files.iter().filter(|path| path.extension().is_some_and(|kind| kind == "log"));
+    logs.flat_map(|path| dump::segment(&OsDisk, path)).any(|segment| segment.merged_end().is_some())
 }
 
 fn answers(stage: &Stage, of_views: bool) -> String {
@@ -343,7 +378,7 @@ fn folders() -> Vec<PathBuf> {
 }
 
 /// The header bytes of each file type.
-fn heads(data: &Path) -> BTreeMap<String, Vec<u8>> {
+fn heads(data: &Path) -> BTreeSet<(String, Vec<u8>)> {
     let of_log = |path: &PathBuf| {
         let of_segment = |kind| kind == "log" || kind == "idx" || kind == "start";
         path.ends_with("compacted") || path.extension().is_some_and(of_segment)

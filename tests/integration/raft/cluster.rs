@@ -17,6 +17,7 @@ use tidelog_raft::{
     NodeConfig, Partition, PartitionConfig, PendingAppend, ProposeError, RepairStats, ScrubConfig,
     SystemClock, Target, ThreadExecutor,
 };
+use tidelog_state::partition::CompactionPolicy;
 use tidelog_types::batch::{Builder, Codec, Info, NewRecord};
 use tidelog_types::{
     Durability, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId, Timestamp,
@@ -73,6 +74,8 @@ pub(crate) struct Cluster {
     free_min: u64,
     /// Overrides the interval between log cleaning rounds.
     clean_every: Option<Duration>,
+    /// Whether the nodes that start from now on merge segments.
+    pub(crate) merges: bool,
     /// How far each node's wall clock is ahead, in milliseconds.
     pub(crate) clocks: BTreeMap<NodeId, i64>,
     /// When set, reading a clock panics.
@@ -157,6 +160,29 @@ impl Cluster {
         let (dir, timings) = (TempDir::new().unwrap(), Timings::Usual);
         let mut cluster = Self::reserved_in(3, config, dir, World::simulated, timings).await;
         cluster.scrubbing = scrubbing;
+        cluster.start_all().await;
+        cluster
+    }
+
+    /// Starts three voters and a spare on simulated disks, with a partition that is compacted eagerly.
+    pub(crate) async fn compacting() -> Self {
+        let compaction = Some(CompactionPolicy {
+            dirty_permille_min: 0,
+            lag_min: Duration::ZERO,
+            lag_max: None,
+            delete_retention: Duration::ZERO,
+        });
+        let config = PartitionConfig {
+            segment_bytes: 4 * 1024,
+            retention: None,
+            compaction,
+            ..PartitionConfig::default()
+        };
+        let mut cluster =
+            Self::reserved_in(4, config, TempDir::new().unwrap(), World::simulated, Timings::Usual)
+                .await;
+        cluster.initial_voters.pop_last();
+        cluster.clean_every = Some(Duration::from_millis(10));
         cluster.start_all().await;
         cluster
     }
@@ -278,6 +304,7 @@ impl Cluster {
             sleep_after: None,
             free_min: 0,
             clean_every: None,
+            merges: true,
             clocks: BTreeMap::new(),
             clocks_break: Arc::default(),
             scrubbing: ScrubConfig { rate_max: 0, ..ScrubConfig::default() },
@@ -439,6 +466,9 @@ impl Cluster {
             Timings::Patient => (TIMEOUT, TIMEOUT * 2),
         };
         let node = Node::open(config, env).await.unwrap();
+        if self.merges {
+            node.enable_merging();
+        }
         let service = RaftServiceServer::new(node.service(Arc::new(Nobody)))
             .max_decoding_message_size(64 << 20)
             .max_encoding_message_size(64 << 20);
@@ -648,7 +678,10 @@ impl Cluster {
 
     /// Appends one batch of `records` records, retrying with the same sequence until it is acked.
     pub(crate) async fn produce(&self, sequence: i32, records: &[String]) -> Offset {
-        let batch = batch(sequence, records);
+        self.produce_batch(batch(sequence, records)).await
+    }
+
+    pub(crate) async fn produce_batch(&self, batch: Bytes) -> Offset {
         let info = Info::read(&batch).unwrap();
         let deadline = Instant::now() + TIMEOUT;
         loop {

@@ -9,6 +9,7 @@ mod coordinators;
 mod hazards;
 mod late_messages;
 mod liveness;
+mod merging;
 mod one_way;
 mod partitions;
 mod power_loss;

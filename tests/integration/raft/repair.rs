@@ -59,26 +59,26 @@ async fn written_to(cluster: Cluster) -> (Cluster, usize) {
     (cluster, count)
 }
 
-fn disk(cluster: &Cluster, id: NodeId) -> SimDisk {
+pub(crate) fn disk(cluster: &Cluster, id: NodeId) -> SimDisk {
     cluster.worlds[&id].sim.clone().unwrap()
 }
 
 /// The segment files of a node, oldest first.
-fn segments(cluster: &Cluster, id: NodeId) -> Vec<PathBuf> {
+pub(crate) fn segments(cluster: &Cluster, id: NodeId) -> Vec<PathBuf> {
     let dir = cluster.data(id).join(cluster.group.to_string());
     let names = disk(cluster, id).list(&dir).unwrap();
     names.iter().filter(|name| name.ends_with(".log")).map(|name| dir.join(name)).collect()
 }
 
 /// Flips a bit in the middle of a file's data.
-fn flip(cluster: &Cluster, id: NodeId, file: &Path) {
+pub(crate) fn flip(cluster: &Cluster, id: NodeId, file: &Path) {
     let disk = disk(cluster, id);
     let entries: Vec<_> = dump::segment(&disk, file).unwrap().collect();
     let last = entries.last().unwrap().as_ref().unwrap().as_ref().unwrap();
     disk.flip(file, (last.position + last.bytes) / 2 * 8).unwrap();
 }
 
-async fn scrub(cluster: &Cluster, id: NodeId) -> tidelog_raft::ScrubReport {
+pub(crate) async fn scrub(cluster: &Cluster, id: NodeId) -> tidelog_raft::ScrubReport {
     cluster.running[&id].node.scrub(cluster.group, FAST).await.unwrap()
 }
 

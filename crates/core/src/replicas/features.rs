@@ -17,6 +17,10 @@ pub(crate) async fn enable(core: Arc<Core>, cluster: Arc<Cluster>) {
     if reaches(&cluster, FeatureLevel::PRODUCERS).await {
         cluster.node.set_producers_max(core.config.capacity.producers_per_partition);
     }
+    // An older version would install a snapshot without its records.
+    if reaches(&cluster, FeatureLevel::MERGING).await {
+        cluster.node.enable_merging();
+    }
 }
 
 async fn reaches(cluster: &Cluster, level: FeatureLevel) -> bool {

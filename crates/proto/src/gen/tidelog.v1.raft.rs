@@ -554,6 +554,10 @@ pub struct SnapshotHeader {
     /// Total size of the checkpoint that follows.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
+    /// If the snapshot includes records, the base offsets of their segments. The follower fetches the
+    /// records with ReadLog before it responds.
+    #[prost(uint64, repeated, tag = "5")]
+    pub segments: ::prost::alloc::vec::Vec<u64>,
 }
 /// InstallSnapshotResponse is the follower's response to a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -578,6 +582,10 @@ pub struct ReadLogRequest {
     /// only the leader responds, after a quorum has confirmed its leadership.
     #[prost(uint64, optional, tag = "4")]
     pub until: ::core::option::Option<u64>,
+    /// If true, `from` and `until` are offsets. The only response has the first committed batches of
+    /// that range, each as an entry with one part and its append time.
+    #[prost(bool, tag = "5")]
+    pub by_offset: bool,
 }
 /// ReadLogResponse is one chunk of the response: first the header, then the checkpoint, then the
 /// entries.
@@ -592,6 +600,9 @@ pub struct ReadLogResponse {
     /// The next entries, without a gap.
     #[prost(message, repeated, tag = "3")]
     pub entries: ::prost::alloc::vec::Vec<RaftEntry>,
+    /// In the first response only. As in SnapshotHeader, for the checkpoint that follows.
+    #[prost(uint64, repeated, tag = "4")]
+    pub segments: ::prost::alloc::vec::Vec<u64>,
 }
 /// ReadLogHeader describes the data that follows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -612,6 +623,15 @@ pub struct ReadLogHeader {
     /// The index of the first entry that the log holds.
     #[prost(uint64, tag = "5")]
     pub first: u64,
+    /// Whether the log may have records before that entry.
+    #[prost(bool, tag = "6")]
+    pub keeps_records: bool,
+    /// The index after the last synced entry.
+    #[prost(uint64, tag = "7")]
+    pub synced_end: u64,
+    /// How long a throttled learner must wait before its next read by offset.
+    #[prost(uint64, tag = "8")]
+    pub pause_ms: u64,
 }
 /// SurveyRequest asks for the status of a broker's replicas.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

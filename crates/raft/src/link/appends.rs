@@ -165,6 +165,9 @@ where
                         self.send_commit().await?;
                     }
                 },
+                () = link.contact.restart_appends.notified(), if !waiting => {
+                    return Err(unreachable("the entries have left the Raft log"));
+                }
                 () = sleep_until(commit_due.unwrap_or_else(Instant::now)), if commit_due.is_some() => {
                     self.send_commit().await?;
                 }

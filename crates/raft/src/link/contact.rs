@@ -68,6 +68,8 @@ pub(crate) struct Contact {
     changed: Notify,
     /// Makes the task that runs the replica's timers check them.
     pub(crate) recheck: Notify,
+    /// Fails the append streams that are waiting for entries, so that openraft plans them again.
+    pub(crate) restart_appends: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +85,13 @@ struct State {
 
 impl Contact {
     pub(crate) fn new(idle_after: Option<Duration>) -> Self {
-        Self { idle_after, state: Mutex::default(), changed: Notify::new(), recheck: Notify::new() }
+        Self {
+            idle_after,
+            state: Mutex::default(),
+            changed: Notify::new(),
+            recheck: Notify::new(),
+            restart_appends: Notify::new(),
+        }
     }
 
     /// Records a write, or other work for which the leader must reach all members.

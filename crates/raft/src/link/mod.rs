@@ -29,6 +29,7 @@ pub(crate) mod peer;
 pub(crate) mod peers;
 pub(crate) mod reachability;
 pub(crate) mod read_log;
+pub(crate) mod read_records;
 pub(crate) mod rejections;
 mod round_trips;
 pub(crate) mod server;

@@ -97,7 +97,7 @@ pub(crate) struct Link {
     pub(super) group: RaftGroupId,
     pub(super) peer: Arc<Peer>,
     pub(super) peers: Arc<Peers>,
-    contact: Arc<Contact>,
+    pub(super) contact: Arc<Contact>,
     rejections: Arc<PreVoteRejections>,
     /// `None` for a link that carries only heartbeats.
     pub(super) stragglers: Option<Arc<Stragglers>>,
@@ -176,6 +176,34 @@ impl Link {
 
     async fn call(&self, body: RequestBody, option: &RPCOption) -> Result<ResponseBody, RpcError> {
         served(self.exchange(body, option).await?)
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        data: &SnapshotData,
+    ) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
+        let channel = self.connection()?.channel;
+        let bytes = data.checkpoint.encode();
+        let header = v1::SnapshotHeader {
+            hello: Some(self.peer.hello()),
+            group: self.group.to_bytes().to_vec().into(),
+            vote: Some(wire::vote_out(&vote)),
+            bytes: bytes.len() as u64,
+            segments: data.segments.iter().map(|start| start.0).collect(),
+        };
+        let first = v1::InstallSnapshotRequest { header: Some(header), data: Default::default() };
+        let chunks = (0..bytes.len()).step_by(SNAPSHOT_CHUNK_BYTES).map(move |from| {
+            let to = (from + SNAPSHOT_CHUNK_BYTES).min(bytes.len());
+            v1::InstallSnapshotRequest { header: None, data: bytes.slice(from..to) }
+        });
+        let requests = futures_util::stream::iter(std::iter::once(first).chain(chunks));
+        let mut client = v1::raft_service_client::RaftServiceClient::new(channel);
+        let reply = client
+            .install_snapshot(requests)
+            .await
+            .map_err(|status| unreachable(status.message()))?;
+        Ok(SnapshotResponse::new(wire::vote_in(reply.into_inner().vote).map_err(unreachable)?))
     }
 
     /// Fails only if the peer does not respond.
@@ -291,29 +319,16 @@ impl NetSnapshot<TypeConfig> for Link {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let data = snapshot.snapshot;
         let send = async {
-            let channel = self.connection()?.channel;
-            let bytes = snapshot.snapshot.encode();
-            let header = v1::SnapshotHeader {
-                hello: Some(self.peer.hello()),
-                group: self.group.to_bytes().to_vec().into(),
-                vote: Some(wire::vote_out(&vote)),
-                bytes: bytes.len() as u64,
-            };
-            let first =
-                v1::InstallSnapshotRequest { header: Some(header), data: Default::default() };
-            let chunks = (0..bytes.len()).step_by(SNAPSHOT_CHUNK_BYTES).map(move |from| {
-                let to = (from + SNAPSHOT_CHUNK_BYTES).min(bytes.len());
-                v1::InstallSnapshotRequest { header: None, data: bytes.slice(from..to) }
-            });
-            let requests = futures_util::stream::iter(std::iter::once(first).chain(chunks));
-            let mut client = v1::raft_service_client::RaftServiceClient::new(channel);
-            let reply = timeout(option.hard_ttl(), client.install_snapshot(requests))
-                .await
-                .map_err(|_| unreachable("snapshot transfer timed out"))?
-                .map_err(|status| unreachable(status.message()))?;
-            let vote = wire::vote_in(reply.into_inner().vote).map_err(unreachable)?;
-            Ok::<_, RpcError>(SnapshotResponse::new(vote))
+            loop {
+                match timeout(option.hard_ttl(), self.send_snapshot(vote, &data)).await {
+                    Ok(sent) => return sent,
+                    // The follower keeps copying the records, which can take hours.
+                    Err(_) if !data.segments.is_empty() => {}
+                    Err(_) => return Err(unreachable("snapshot transfer timed out")),
+                }
+            }
         };
         tokio::select! {
             biased;

@@ -18,12 +18,12 @@ use tonic::{Status, Streaming};
 use super::peer::Peer;
 use super::server::{RequestHandler, SNAPSHOT_BYTES_MAX};
 use super::{MESSAGE_BYTES_MAX, wire};
-use crate::config::Vote;
+use crate::config::{SnapshotData, Vote};
 use crate::environment::executor::{self, Executor};
 
 /// The maximum bytes of entries or checkpoint data in one message. A message always fits at least
 /// one entry.
-const MESSAGE_BYTES: usize = 1024 * 1024;
+pub(super) const MESSAGE_BYTES: usize = 1024 * 1024;
 
 /// The number of messages that the server reads ahead of the client.
 const MESSAGES_AHEAD: usize = 2;
@@ -33,9 +33,12 @@ const MESSAGES_AHEAD: usize = 2;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for each later message, which may be a 16 MiB entry on a slow link.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn within<T>(wait_max: Duration, message: impl Future<Output = T>) -> Result<T, Status> {
+pub(super) async fn within<T>(
+    wait_max: Duration,
+    message: impl Future<Output = T>,
+) -> Result<T, Status> {
     let late = |_| Status::deadline_exceeded("timed out while reading the log of another replica");
     timeout(wait_max, message).await.map_err(late)
 }
@@ -94,10 +97,17 @@ async fn send(
         vote: vote.as_ref().map(wire::vote_out),
         start_bytes: bytes.len() as u64,
         end: end.0,
-        compacted_to: log.compacted().to.0,
+        // The copy may hold old values, so no tombstone may expire on the word of the log that it replaces.
+        compacted_to: if log.is_copying() { 0 } else { log.compacted().to.0 },
         first: first.0,
+        keeps_records: log.keeps_records(),
+        synced_end: log.synced_end().0,
+        pause_ms: 0,
     };
-    let header = v1::ReadLogResponse { header: Some(header), ..v1::ReadLogResponse::default() };
+    let segments = start.iter().flat_map(|start| log.snapshot_segments(start.frontier.next_offset));
+    let segments = segments.map(|start| start.0).collect();
+    let header =
+        v1::ReadLogResponse { header: Some(header), segments, ..v1::ReadLogResponse::default() };
     let gone = |_| Status::cancelled("the caller disconnected");
     to.send(Ok(header)).await.map_err(gone)?;
     for part in bytes.chunks(MESSAGE_BYTES) {
@@ -182,9 +192,13 @@ pub(crate) struct LogStream {
     pub(crate) vote: Option<Vote>,
     /// The source replica's snapshot, which it sends if it has already deleted the first requested
     /// entries. The streamed entries then start after this snapshot.
-    pub(crate) start: Option<Checkpoint>,
+    pub(crate) start: Option<SnapshotData>,
     /// The first index of the source log.
     pub(crate) first: LogIndex,
+    /// Whether the source log may have records before that index.
+    pub(crate) keeps_records: bool,
+    /// The index after the last entry that the source log has synced.
+    pub(crate) synced_end: LogIndex,
     /// The index after the last entry that the source replica will send.
     pub(crate) end: LogIndex,
     /// The offset up to which the source log is compacted.
@@ -201,28 +215,25 @@ impl LogStream {
         from: LogIndex,
         until: Option<LogIndex>,
     ) -> Result<Self, Status> {
-        let node = peer.node();
-        let connection = peer.connection();
-        let connection = connection
-            .ok_or_else(|| Status::unavailable(format!("no connection to node {node}")))?;
-        let mut client =
-            RaftServiceClient::new(connection.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let request = v1::ReadLogRequest {
-            hello: Some(peer.hello()),
-            group: group.to_bytes().to_vec().into(),
             from: from.0,
             until: until.map(|until| until.0),
+            ..Default::default()
         };
-        let mut stream = within(OPEN_TIMEOUT, client.read_log(request)).await??.into_inner();
-        let first =
-            within(OPEN_TIMEOUT, stream.next()).await?.transpose()?.and_then(|first| first.header);
+        let (first, mut stream) = call(peer, group, request, OPEN_TIMEOUT).await?;
         let header = first
+            .header
             .ok_or_else(|| Status::data_loss("the other replica sent its log without a header"))?;
         let vote = header.vote.map(|vote| wire::vote_in(Some(vote))).transpose();
         let start = read_start(&mut stream, header.start_bytes).await?;
         Ok(Self {
             vote: vote.map_err(|err| Status::data_loss(err.to_string()))?,
-            start,
+            start: start.map(|start| SnapshotData {
+                segments: first.segments.into_iter().map(Offset).collect(),
+                ..start.into()
+            }),
+            keeps_records: header.keeps_records,
+            synced_end: LogIndex(header.synced_end),
             first: LogIndex(header.first),
             end: LogIndex(header.end),
             compacted_to: Offset(header.compacted_to),
@@ -237,6 +248,28 @@ impl LogStream {
         };
         message.entries.into_iter().map(entry_in).collect::<Result<_, _>>().map(Some)
     }
+}
+
+/// Makes a `ReadLog` call, and returns the first response and the stream of the others.
+pub(super) async fn call(
+    peer: &Peer,
+    group: RaftGroupId,
+    request: v1::ReadLogRequest,
+    wait_max: Duration,
+) -> Result<(v1::ReadLogResponse, Streaming<v1::ReadLogResponse>), Status> {
+    let connection = peer
+        .connection()
+        .ok_or_else(|| Status::unavailable(format!("no connection to node {}", peer.node())))?;
+    let mut client =
+        RaftServiceClient::new(connection.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let request = v1::ReadLogRequest {
+        hello: Some(peer.hello()),
+        group: group.to_bytes().to_vec().into(),
+        ..request
+    };
+    let mut stream = within(wait_max, client.read_log(request)).await??.into_inner();
+    let first = within(wait_max, stream.next()).await?.transpose()?;
+    Ok((first.unwrap_or_default(), stream))
 }
 
 async fn read_start(

@@ -1,6 +1,7 @@
 //! The gRPC service that receives Raft traffic, and the traits through which it reaches the node.
 
 use std::fmt;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -11,7 +12,10 @@ use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, 
 use tidelog_log::{Checkpoint, Log};
 use tidelog_proto::v1::raft_service_server::RaftService;
 use tidelog_proto::v1::{self, ExchangeResponse};
-use tidelog_types::{BrokerId, LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp};
+use tidelog_types::batch::SharedBatch;
+use tidelog_types::{
+    BrokerId, LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp,
+};
 use tokio::sync::{Semaphore, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -26,8 +30,8 @@ use super::heartbeat_tracker::HeartbeatTracker;
 use super::peer::Pace;
 use super::peers::Peers;
 use super::wire::Candidacy;
-use super::{read_log, wire};
-use crate::config::{TypeConfig, Vote};
+use super::{read_log, read_records, wire};
+use crate::config::{SnapshotData, TypeConfig, Vote};
 use crate::environment::executor::Executor;
 use crate::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
@@ -78,9 +82,15 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, Result<(), String>>;
     /// Starts an election right away, even if the current leader was heard from recently.
     fn campaign(&self) -> BoxFuture<'static, Result<(), String>>;
-    /// Installs the checkpoint `start` as a Raft snapshot. `vote` holds the term and node id of the
+    /// Installs a Raft snapshot. `vote` holds the term and node id of the
     /// leader that sent it. Returns this replica's own term and vote.
-    fn install(&self, vote: Vote, start: Checkpoint) -> BoxFuture<'static, Result<Vote, String>>;
+    fn install(&self, vote: Vote, data: SnapshotData) -> BoxFuture<'static, Result<Vote, String>>;
+    /// Reads about `bytes_max` bytes of the committed batches at `offsets`, for another replica.
+    fn read_records(
+        &self,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+    ) -> BoxFuture<'static, Result<Vec<SharedBatch>, Status>>;
     /// Confirms with a quorum that this replica is the leader. Returns its term and node id, which
     /// openraft calls a vote.
     fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>>;
@@ -161,6 +171,8 @@ pub struct RaftServer {
     stopped: watch::Receiver<bool>,
     /// Limits concurrent `ReadLog` calls.
     log_reads: Arc<Semaphore>,
+    /// Limits those by offset. They are short, so they wait for their turn.
+    record_reads: Arc<Semaphore>,
     /// The broker that the caller has proven to be, if its connection is authenticated.
     caller: Option<BrokerId>,
 }
@@ -171,7 +183,15 @@ impl RaftServer {
     #[must_use]
     pub fn unformed(introduce: Arc<dyn Introduce>) -> Self {
         let (stopped, log_reads) = (watch::channel(false).1, Arc::new(Semaphore::new(0)));
-        Self { node: None, introduce, run: 0, stopped, log_reads, caller: None }
+        Self {
+            node: None,
+            introduce,
+            run: 0,
+            stopped,
+            record_reads: Arc::clone(&log_reads),
+            log_reads,
+            caller: None,
+        }
     }
 
     pub(crate) fn new(
@@ -189,6 +209,7 @@ impl RaftServer {
             run,
             stopped,
             log_reads,
+            record_reads: Arc::new(Semaphore::new(LOG_READS_MAX)),
             caller: None,
         }
     }
@@ -329,6 +350,12 @@ impl RaftService for RaftServer {
         let group = wire::group(&request.group);
         let group = group.map_err(|err| Status::invalid_argument(err.to_string()))?;
         let handler = groups.handler(group);
+        if request.by_offset {
+            let handler = handler.ok_or_else(|| Status::unavailable(not_here(group)))?;
+            let _permit = self.record_reads.acquire().await;
+            let response = read_records::serve(&*handler, groups.peers(), &request).await?;
+            return Ok(Response::new(ReceiverStream::new(response)));
+        }
         // A replica that is catching up after a power loss may serve a bounded range of entries. It
         // must not serve a request for the whole rest of the log, which only the leader can answer.
         let behind = || groups.catch_up_log(group).filter(|_| request.until.is_some());
@@ -378,7 +405,11 @@ impl RaftService for RaftServer {
         }
         let start = Checkpoint::decode(&bytes.freeze()).map_err(|err| malformed(&err))?;
         let handler = groups.handler(group).ok_or_else(|| Status::unavailable(not_here(group)))?;
-        let vote = handler.install(vote, start).await.map_err(Status::unavailable)?;
+        let segments = header.segments.into_iter().map(Offset).collect();
+        let vote = handler
+            .install(vote, SnapshotData { segments, ..start.into() })
+            .await
+            .map_err(Status::unavailable)?;
         Ok(Response::new(v1::InstallSnapshotResponse { vote: Some(wire::vote_out(&vote)) }))
     }
 }

@@ -190,7 +190,7 @@ fn entry_in(entry: v1::RaftEntry) -> Result<Entry, Malformed> {
 
 /// Verifies a batch's checksum and returns its header. A follower verifies every batch that it
 /// receives.
-fn checked(part: &bytes::Bytes) -> Result<Info, Malformed> {
+pub(super) fn checked(part: &bytes::Bytes) -> Result<Info, Malformed> {
     batch::verify_crc(part).map_err(|_| Malformed("record batch fails its checksum"))?;
     Info::read(part).map_err(|_| Malformed("record batch"))
 }

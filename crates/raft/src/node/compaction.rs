@@ -44,13 +44,16 @@ const IDLE: Duration = Duration::from_secs(30);
 /// command to commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Merging delays the deletion of a record by at most `retention.ms` divided by this.
+const WINDOWS_PER_RETENTION: u32 = 10;
+
 /// The settings of log compaction.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactionConfig {
     /// The maximum bytes per second that compaction reads. 0 disables compaction.
     pub rate_max: u64,
     /// The maximum size, in bytes, of the map of record keys that compaction builds. If the keys
-    /// don't fit, the log is read more than once.
+    /// don't fit, they are sorted on disk.
     pub keys_bytes_max: usize,
 }
 
@@ -95,6 +98,7 @@ pub(super) async fn compact(shared: Arc<Shared>) {
             // committed an offset to compact up to, every replica must reach it.
             if partition.progress.borrow().compaction.to > Offset::ZERO {
                 shared.compact_log(partition).await;
+                shared.release_compacted(partition).await;
             }
         }
     }
@@ -177,18 +181,24 @@ impl Shared {
             return ReplicaProgress::Unknown;
         }
         for node in others.into_iter().filter(|node| *node != self.config.node) {
-            let peer = self.peers.get(node);
-            // Request no entries. We only need the response header, which says how far that replica
-            // has compacted.
-            let (from, until) = (LogIndex::ZERO, Some(LogIndex::ZERO));
-            let asked = LogStream::open(&peer, partition.group(), from, until);
-            match timeout(REQUEST_TIMEOUT, asked).await {
-                Ok(Ok(reading)) if reading.compacted_to >= to => {}
-                Ok(Ok(_)) => return ReplicaProgress::Lagging,
-                Ok(Err(_)) | Err(_) => return ReplicaProgress::Unknown,
+            match self.log_header(partition, node).await {
+                Some(other) if other.compacted_to >= to => {}
+                Some(_) => return ReplicaProgress::Lagging,
+                None => return ReplicaProgress::Unknown,
             }
         }
         ReplicaProgress::Compacted
+    }
+
+    /// Requests no entries from another replica. The response header says how far it has compacted.
+    pub(super) async fn log_header(
+        &self,
+        partition: &Partition,
+        node: NodeId,
+    ) -> Option<LogStream> {
+        let peer = self.peers.get(node);
+        let asked = LogStream::open(&peer, partition.group(), LogIndex::ZERO, Some(LogIndex::ZERO));
+        timeout(REQUEST_TIMEOUT, asked).await.ok()?.ok()
     }
 
     /// Compacts a partition's closed segments up to the offset that the leader has committed for
@@ -202,11 +212,18 @@ impl Shared {
         let to = state.to.min(closed_to).max(done.to);
         let tombstones_to = state.tombstones_to.min(to).max(done.tombstones_to);
         let goal = Compacted { to, tombstones_to };
-        if goal == done {
+        let limits = CompactLimits {
+            keys_bytes_max: self.config.compacting.keys_bytes_max,
+            inflate_bytes_max: COMPACT_DECOMPRESS_BYTES_MAX,
+        };
+        let window =
+            partition.config().retention.map(|retention| retention / WINDOWS_PER_RETENTION);
+        let pass = log::Compaction::new(log, goal, limits).with_merge_window(window);
+        if !pass.has_work() {
             return;
         }
-        let group = log.group();
-        match self.run_pass(log, goal).await {
+        let group = partition.group();
+        match self.run_pass(pass).await {
             Ok(report) => {
                 self.compacted.bytes.fetch_add(report.freed, Ordering::Relaxed);
                 self.compacted.records.fetch_add(report.removed, Ordering::Relaxed);
@@ -223,14 +240,8 @@ impl Shared {
         }
     }
 
-    async fn run_pass(&self, log: Arc<Log>, goal: Compacted) -> Result<CompactReport, log::Error> {
-        let config = self.config.compacting;
-        let limits = CompactLimits {
-            keys_bytes_max: config.keys_bytes_max,
-            inflate_bytes_max: COMPACT_DECOMPRESS_BYTES_MAX,
-        };
-        let throttle = Throttle::new(config.rate_max);
-        let mut pass = log::Compaction::new(log, goal, limits);
+    async fn run_pass(&self, mut pass: log::Compaction) -> Result<CompactReport, log::Error> {
+        let throttle = Throttle::new(self.config.compacting.rate_max);
         loop {
             let step = move || {
                 let stepped = pass.step(STEP_BYTES);

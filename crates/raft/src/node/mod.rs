@@ -20,6 +20,7 @@ mod maintenance;
 mod pace;
 pub(crate) mod recovery;
 mod recycling;
+mod release;
 mod replica_locks;
 mod replicas;
 mod services;
@@ -86,6 +87,7 @@ struct Shared {
     reads: Option<Arc<Throttle>>,
     background: Arc<BackgroundThrottle>,
     producers_max: Arc<AtomicU32>,
+    may_merge: AtomicBool,
     proposals: Arc<ProposalSlots>,
     started: Instant,
     peers: Arc<Peers>,
@@ -187,6 +189,7 @@ impl Node {
             reads: Throttle::new(config.read_rate_max).map(Arc::new),
             background: BackgroundThrottle::new(config.bulk),
             producers_max: Arc::default(),
+            may_merge: AtomicBool::new(false),
             proposals: Arc::new(ProposalSlots::new(peers.hooks())),
             started: Instant::now(),
             config,
@@ -283,6 +286,12 @@ impl Node {
     /// the cluster has reached [`FeatureLevel::PRODUCERS`](tidelog_types::FeatureLevel::PRODUCERS).
     pub fn set_producers_max(&self, max: u32) {
         self.shared.producers_max.store(max, Ordering::Relaxed);
+    }
+
+    /// Lets compaction merge segments. Call this only once the cluster has reached
+    /// [`FeatureLevel::MERGING`](tidelog_types::FeatureLevel::MERGING).
+    pub fn enable_merging(&self) {
+        self.shared.may_merge.store(true, Ordering::Relaxed);
     }
 
     /// Lets small writes share one fsync of the journal while at least `partitions_min` partitions

@@ -376,7 +376,7 @@ impl Node {
             let settings = raft_settings(group.to_string(), config.heartbeat, election, elects);
             let (damage, disk_wait) = (Arc::clone(&store.damage), store.disk_wait.clone());
             let raft: Raft<TypeConfig, Applier> =
-                Raft::new(me, settings, network, store, applier).await.map_err(|err| {
+                Raft::new(me, settings, network, store.clone(), applier).await.map_err(|err| {
                     // On startup, openraft reads entries that were not verified when the log was
                     // opened, so it can be the first to find corruption.
                     match damage.get().cloned() {
@@ -398,7 +398,7 @@ impl Node {
                 slots: Arc::clone(&shared.recovery_slots),
                 votes: Arc::clone(&shared.votes),
             };
-            let replica = Replica::new(raft, log, barrier, progress, others, close);
+            let replica = Replica::new(raft, store, barrier, progress, others, close);
             if let Some(term) = torn_in {
                 tokio::spawn(
                     replica.clone().verify_torn_tail(term, Arc::clone(&shared.env.executor)),

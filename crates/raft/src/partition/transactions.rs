@@ -1,5 +1,6 @@
 //! A partition's part in transactions: transactional appends, markers, and what readers must skip.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -96,7 +97,21 @@ impl Partition {
         if transactions.aborted().is_trimmed(batches[0].next_offset()) {
             return Err(ReadError::Retry(format!("offset {start} was deleted during the read")));
         }
-        transactions.aborted().overlapping(start, end).for_each(|it| aborted.insert(it));
+        // Leave out the transactions that compaction has removed. A Kafka client would wait for their
+        // markers, and skip the producer's later records.
+        let transactional = batches.iter().filter(|batch| batch.kind() != BatchKind::Plain);
+        let present = BTreeSet::from_iter(
+            transactional.map(|batch| (batch.producer_id(), batch.base_offset())),
+        );
+        for listed in transactions.aborted().overlapping(start, end) {
+            if present
+                .range((listed.producer, listed.first)..=(listed.producer, listed.marker))
+                .next()
+                .is_some()
+            {
+                aborted.insert(listed);
+            }
+        }
         let search_end = transactions.aborted().search_end(start, end);
         if let Some(search_end) = search_end.filter(|_| !canary!(AbortForgotten)) {
             for batch in batches {

@@ -1,5 +1,6 @@
 //! Handles the Raft requests that a replica receives from its peers.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -8,18 +9,19 @@ use futures_util::{StreamExt, TryFutureExt};
 use openraft::EntryPayload;
 use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse};
-use tidelog_log::{Checkpoint, Log};
-use tidelog_types::{LogIndex, LogPosition, Term};
+use tidelog_log::Log;
+use tidelog_types::batch::SharedBatch;
+use tidelog_types::{LogIndex, LogPosition, Offset, Term};
+use tonic::Status;
 use tracing::debug;
 
 use super::Replica;
 use super::leadership::Role;
-use crate::config::{TypeConfig, Vote, log_id, position};
+use crate::config::{SnapshotData, TypeConfig, Vote, log_id, position};
 use crate::follower_reads::FollowerReads;
 use crate::link::contact::{Claim, Verdict};
 use crate::link::server::RequestHandler;
 use crate::link::wire::Candidacy;
-use crate::store::applier::as_snapshot;
 
 impl RequestHandler for Replica {
     fn append(
@@ -182,13 +184,15 @@ impl RequestHandler for Replica {
         Some(self.votes.get(self.group)?.vote?.term)
     }
 
-    fn install(&self, vote: Vote, start: Checkpoint) -> BoxFuture<'static, Result<Vote, String>> {
-        let raft = self.raft.clone();
-        Box::pin(async move {
-            let snapshot = as_snapshot(start).map_err(|err| err.to_string())?;
-            let snapshot = snapshot.ok_or("the snapshot covers no entries")?;
-            let reply = raft.install_full_snapshot(vote, snapshot).await;
-            reply.map(|reply| reply.vote).map_err(|err| err.to_string())
-        })
+    fn install(&self, vote: Vote, data: SnapshotData) -> BoxFuture<'static, Result<Vote, String>> {
+        Box::pin(self.clone().install_snapshot(vote, data))
+    }
+
+    fn read_records(
+        &self,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+    ) -> BoxFuture<'static, Result<Vec<SharedBatch>, Status>> {
+        Box::pin(Arc::clone(&self.snapshots).read_records(offsets, bytes_max))
     }
 }

@@ -8,6 +8,7 @@
 //! - [`recovery_slots`] bounds the work after a broker has stopped or returned.
 //! - [`catch_up_barrier`] and [`torn_tail`] restrict the votes of a replica that lost entries.
 //! - [`reconfigure`] changes the membership.
+//! - [`snapshot`] copies the records that the snapshot of a compacted partition includes.
 //!
 //! Requests from peers pass through [`handler`], which applies these rules before openraft sees
 //! them.
@@ -25,6 +26,7 @@ mod metrics;
 mod read_index;
 pub(crate) mod reconfigure;
 pub(crate) mod recovery_slots;
+mod snapshot;
 pub(crate) mod status;
 pub(crate) mod torn_tail;
 pub(crate) mod transfer;
@@ -53,6 +55,7 @@ use self::liveness::Liveness;
 use self::metrics::latest;
 use self::read_index::Rounds;
 use self::recovery_slots::RecoverySlots;
+use self::snapshot::Snapshots;
 use self::torn_tail::TornTailWait;
 use self::transfer::ask_successor;
 use crate::config::TypeConfig;
@@ -62,6 +65,7 @@ use crate::link::rejections::PreVoteRejections;
 use crate::store::applier::Applier;
 use crate::store::completion;
 use crate::store::disk_space::DiskSpace;
+use crate::store::log_store::LogStore;
 use crate::store::machines::Progress;
 
 /// The handles through which a replica reaches its peers and observes its node.
@@ -98,6 +102,7 @@ pub(crate) struct Replica {
     election_timer: Arc<ElectionTimer>,
     failover: Arc<Failover>,
     rounds: Arc<Rounds>,
+    snapshots: Arc<Snapshots>,
     pub(crate) follower_reads: Arc<FollowerReads>,
     /// Set to true to abort whatever openraft is waiting for, so that it can stop.
     closing: Arc<watch::Sender<bool>>,
@@ -122,13 +127,15 @@ impl Replica {
     /// Wraps an openraft instance, and spawns a task that tracks its leadership until it stops.
     pub(crate) fn new(
         raft: Raft<TypeConfig, Applier>,
-        log: Arc<Log>,
+        store: LogStore,
         barrier: CatchUpBarrier,
         progress: watch::Receiver<Progress>,
         others: PeerHandles,
         closing: watch::Sender<bool>,
     ) -> Self {
         let PeerHandles { liveness, peers, space, rejections, slots, votes } = others;
+        let log = Arc::clone(&store.log);
+        let snapshots = Arc::new(Snapshots::new(store, progress.clone()));
         let (me, group) = (*raft.node_id(), log.group());
         let (sender, leadership) = watch::channel(Leadership::default());
         let is_caught_up = raft.config().enable_elect;
@@ -175,6 +182,7 @@ impl Replica {
             election_timer,
             failover,
             rounds: Arc::default(),
+            snapshots,
             follower_reads: Arc::default(),
             closing,
         };
@@ -247,16 +255,24 @@ impl Replica {
 
     /// Deletes the segments at the start of the log that the state machine no longer needs.
     pub(crate) fn clean(&self) -> BoxFuture<'static, ()> {
-        if !self.log.has_closed() {
+        if !self.log.has_closed() && !self.log.is_copying() {
             return Box::pin(std::future::ready(()));
         }
         let replica = self.clone();
         Box::pin(async move {
-            let due = replica
-                .raft
-                .with_state_machine(|applier| Box::pin(std::future::ready(applier.purge_due())))
-                .await;
-            if !matches!(due, Ok(true)) {
+            let found = replica.raft.with_state_machine(|applier| {
+                Box::pin(std::future::ready((applier.purge_due(), applier.machine.retained_from())))
+            });
+            let Ok((is_due, retained)) = found.await else { return };
+            let mut deleted = replica.expire_partial_copy().await;
+            // openraft no longer knows the released segments, so it will not ask to purge them.
+            if retained.is_some_and(|retained| replica.log.keep_from(retained)) {
+                deleted = replica.blocking(Log::delete_released).await;
+            }
+            if let Err(err) = deleted {
+                debug!(group = %replica.group, %err, "cannot delete old log segments");
+            }
+            if !is_due {
                 return;
             }
             if let Err(err) = replica.raft.trigger().snapshot().await {

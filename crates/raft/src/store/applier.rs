@@ -155,8 +155,8 @@ impl Applier {
         Ok(outcome)
     }
 
-    /// Returns the first index of the oldest segment that the log must keep. The checkpoint at the
-    /// start of that segment becomes the next Raft snapshot, so earlier segments can be deleted.
+    /// Returns the first index of the oldest segment that the Raft log must keep. Its checkpoint
+    /// becomes the next Raft snapshot, so earlier segments can be deleted or released.
     fn snapshot_index(&self) -> Option<LogIndex> {
         let retained = self.machine.retained_from().filter(|_| !canary!(PurgeTakesRetained));
         // After a restart, the machine does not know that this replica has evicted segments.
@@ -166,7 +166,11 @@ impl Applier {
         // the segment at index 0 were skipped, we could pick a later segment and delete records
         // that are still within retention.
         let segments = self.log.segments();
-        let mut needed = segments.iter().rev().filter(|segment| segment.base_offset <= keep_from);
+        let released = self.log.requested_release();
+        let mut needed = segments
+            .iter()
+            .rev()
+            .filter(|segment| segment.base_offset <= keep_from || segment.first_index <= released);
         let oldest = needed.find(|segment| segment.started)?;
         (oldest.first_index > LogIndex::ZERO).then_some(oldest.first_index)
     }
@@ -179,12 +183,14 @@ impl Applier {
 }
 
 /// Converts a checkpoint to openraft's snapshot. Returns `None` for the checkpoint of an empty log.
-pub(crate) fn as_snapshot(start: Checkpoint) -> io::Result<Option<Snapshot>> {
+pub(crate) fn as_snapshot(data: impl Into<SnapshotData>) -> io::Result<Option<Snapshot>> {
+    let snapshot = data.into();
+    let start = &snapshot.checkpoint;
     let Some(last) = start.frontier.last else { return Ok(None) };
     let membership =
         membership_codec::decode_stored(&mut &start.machine[..]).map_err(io::Error::other)?;
     let meta = SnapshotMeta { last_log_id: Some(log_id(last)), last_membership: membership };
-    Ok(Some(Snapshot { meta, snapshot: start }))
+    Ok(Some(Snapshot { meta, snapshot }))
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {
@@ -255,24 +261,32 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
     /// Installs a checkpoint from the leader. If the local log has the checkpoint's last entry, the
     /// log is kept, because its entries may count towards a quorum. Otherwise the log is replaced
-    /// by an empty one that starts at the checkpoint.
+    /// by one that has only the snapshot's records, if any.
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        start: SnapshotData,
+        data: SnapshotData,
     ) -> io::Result<()> {
         let Some(last) = meta.last_log_id.as_ref().map(position) else {
             return Err(io::Error::other("the snapshot does not say which log entries it covers"));
         };
         failpoint!("replica", "install", Before);
         let log = Arc::clone(&self.log);
-        let installed = start.clone();
+        let start = data.checkpoint.clone();
         let install = move || match log.position_of(last.index) {
             Ok(Some(held)) if held == last => Ok(true),
             // Don't reset the log after a read error: it may have the entry, and later ones that
             // count towards a quorum.
             Err(err) if !matches!(err, Error::Gone { .. }) => Err(err),
-            _ => log.reset(installed.clone()).map(|()| false),
+            _ => match &data.copy {
+                Some(copy) => copy.install().map(|()| false),
+                None if data.segments.is_empty() => {
+                    log.reset(data.checkpoint.clone()).map(|()| false)
+                }
+                None => Err(Error::Refused {
+                    reason: "the records of the snapshot were not copied".to_owned(),
+                }),
+            },
         };
         let held =
             disk_space::retry_while_full(&*self.store.executor, self.log.group(), install).await?;
@@ -293,12 +307,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let current = self.snapshot.locked().clone();
-        let wanted = match current {
-            Some(Current::Installed(start)) => return as_snapshot(start),
-            Some(Current::Segment(index)) => Some(index),
-            None => None,
+        let checkpoint = match current {
+            Some(Current::Installed(start)) => Some(start),
+            Some(Current::Segment(index)) => retained_start(&self.store, Some(index)).await?,
+            None => retained_start(&self.store, None).await?,
         };
-        retained_start(&self.store, wanted).await?.map_or(Ok(None), as_snapshot)
+        let Some(checkpoint) = checkpoint else { return Ok(None) };
+        let segments = self.log.snapshot_segments(checkpoint.frontier.next_offset);
+        as_snapshot(SnapshotData { checkpoint, segments, copy: None })
     }
 }
 

@@ -50,9 +50,9 @@ impl DiskWait {
 #[derive(Clone)]
 pub(crate) struct LogStore {
     group: RaftGroupId,
-    pub(super) log: Arc<Log>,
+    pub(crate) log: Arc<Log>,
     votes: Arc<VotesLog>,
-    pub(super) executor: Arc<dyn Executor>,
+    pub(crate) executor: Arc<dyn Executor>,
     suspects: mpsc::Sender<Suspect>,
     background: Arc<BackgroundThrottle>,
     /// The error message for the first corruption that openraft found while reading this log.
@@ -162,7 +162,7 @@ impl LogStore {
 
     /// Runs a disk read. On corruption, notifies the scrubber and retries until the data is
     /// repaired, `wait_max` has elapsed or the replica closes.
-    pub(super) async fn read<T: Send + 'static>(
+    pub(crate) async fn read<T: Send + 'static>(
         &self,
         wait_max: Duration,
         read: impl Fn(&Log) -> Result<T, log::Error> + Clone + Send + 'static,

@@ -10,4 +10,5 @@
 pub(super) mod power_loss;
 pub(crate) mod repair;
 pub(crate) mod scrub;
+mod segment_repair;
 pub(crate) mod unsafe_recovery;

@@ -1,7 +1,6 @@
 //! Repairs a corrupt replica from the other replicas of its Raft group.
 //!
-//! - A closed segment is repaired online, with entries from any replica. The chained checksums
-//!   prove that they are the right entries ([`Log::repair_segment`]).
+//! - A closed segment is repaired online, from any replica: see [`super::segment_repair`].
 //! - Other corruption quarantines the replica. [`Node::repair`] then keeps the intact prefix and,
 //!   bypassing openraft, copies the vote and the rest of the log from a leader that a quorum has
 //!   just confirmed. It must copy the whole log: the replica may have acked the entries that it
@@ -9,21 +8,20 @@
 //!   in a later term than the leader's, it keeps that vote, which other nodes may never have seen.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use tidelog_log::{
-    self as log, Damage, DamagedFile, Log, NewEntry, Salvaged, Scrub, Scrubbed, SegmentRepair,
-};
+use tidelog_log::{self as log, Damage, DamagedFile, Log, NewEntry, Salvaged, Scrub, Scrubbed};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, NodeId, RaftGroupId};
 use tonic::{Code, Status};
 use tracing::{debug, info};
 
-use crate::config::{Vote, stored_vote};
+use crate::config::{SnapshotData, Vote, stored_vote};
 use crate::environment::hooks::RecoveryEvent;
+use crate::link::peer::Peer;
 use crate::link::read_log::LogStream;
-use crate::node::{Kind, Node, Shared};
+use crate::link::read_records::copy_snapshot;
+use crate::node::{Node, Shared};
 use crate::store::completion;
 
 /// The number of log bytes that a repair checks for corruption at a time.
@@ -112,17 +110,30 @@ impl Node {
                 }
             };
             self.follow_vote(group, reading.vote.as_ref()).await?;
-            let start = match (reading.start.take(), salvaged) {
-                // The leader sent a snapshot, because it has deleted the entries before it. We
-                // don't need those entries either, so start from the snapshot.
-                (Some(start), _) => Some(start),
-                (None, Salvaged::Nothing) => None,
-                (None, Salvaged::Prefix(log)) => return self.fill(&log, reading, voters).await,
+            let with_records = reading.start.take_if(|start| !start.segments.is_empty());
+            let log = match (reading.start.take(), salvaged) {
+                (None, Salvaged::Prefix(log)) => log,
+                // If the leader sent a snapshot, it has deleted the entries before it. We don't need
+                // those entries either, so start from the snapshot.
+                (start, _) => {
+                    let (env, config) = (self.log_env(), self.commands_log_config());
+                    let start = start.map(|start| start.checkpoint);
+                    shared
+                        .blocking(move || Log::begin_again(&env, group, &config, start.as_ref()))
+                        .await??
+                }
             };
-            let (env, config) = (self.log_env(), self.commands_log_config());
-            let begin = move || Log::begin_again(&env, group, &config, start.as_ref());
-            let log = shared.blocking(begin).await??;
-            return self.fill(&log, reading, voters).await;
+            let filled = match with_records {
+                Some(snapshot) => {
+                    // The stream would occupy the leader for as long as the copy takes.
+                    drop(reading);
+                    self.copy_whole(&log, &peer, snapshot, voters).await
+                }
+                None => self.complete(&log, reading, voters).await,
+            };
+            // Close the log, so that it can be reopened safely.
+            shared.blocking(move || log.retire()).await?;
+            return filled;
         }
         Err(RepairError::NoHelp(problem))
     }
@@ -165,27 +176,35 @@ impl Node {
         Ok(saved.await?)
     }
 
-    /// Appends the entries that the leader streams through `reading`, and then closes the log so
-    /// that it can be reopened safely.
-    async fn fill(
+    /// Replaces the log with the records of the leader's snapshot and the entries after it.
+    async fn copy_whole(
         &self,
         log: &Arc<Log>,
-        reading: LogStream,
+        leader: &Peer,
+        snapshot: SnapshotData,
         voters: &[NodeId],
     ) -> Result<RepairStats, RepairError> {
-        let filled = self.complete(log, reading, voters).await;
-        let over = Arc::clone(log);
-        self.shared.blocking(move || over.retire()).await?;
-        filled
+        let copy =
+            copy_snapshot(leader, &*self.shared.env.executor, log, &snapshot, &mut None).await?;
+        self.shared.blocking(move || copy.finish(snapshot.checkpoint)?.install()).await??;
+        let bytes = log.bytes();
+        let reading = LogStream::open(leader, log.group(), log.first_index(), None).await?;
+        if reading.start.is_some() {
+            return Err(RepairError::NoHelp("the leader has taken a newer snapshot".to_owned()));
+        }
+        self.follow_vote(log.group(), reading.vote.as_ref()).await?;
+        let entries = self.complete(log, reading, voters).await?;
+        Ok(RepairStats { bytes: entries.bytes + bytes, ..entries })
     }
 
+    /// Appends the entries that the leader streams through `reading`, and verifies the whole log.
     async fn complete(
         &self,
         log: &Arc<Log>,
         reading: LogStream,
         voters: &[NodeId],
     ) -> Result<RepairStats, RepairError> {
-        let first = reading.first;
+        let first = if reading.keeps_records { LogIndex::ZERO } else { reading.first };
         let copied = self.append_all(log, Vec::new(), reading).await?;
         self.forget_before(log, first).await?;
         let mended = self.scrub_and_repair(log, &voters.iter().copied().collect()).await;
@@ -323,82 +342,5 @@ impl<'a> RepairGuard<'a> {
 impl Drop for RepairGuard<'_> {
     fn drop(&mut self) {
         self.shared.repairing.locked().remove(&self.group);
-    }
-}
-
-impl Shared {
-    /// Repairs a closed segment of an open log with entries from any voter that has them. Returns
-    /// the path where the corrupt file is kept.
-    pub(in crate::node) async fn repair_segment(
-        &self,
-        log: &Arc<Log>,
-        segment: LogIndex,
-        voters: &BTreeSet<NodeId>,
-    ) -> Result<PathBuf, RepairError> {
-        let mut problem = None;
-        for voter in voters.iter().filter(|voter| **voter != self.config.node) {
-            let damaged = Arc::clone(log);
-            let repair = self.blocking(move || damaged.repair_segment(segment)).await??;
-            match self.repair_segment_from(repair, log.group(), *voter).await {
-                Ok(aside) => return Ok(aside),
-                // This voter has already deleted the entries, but another voter may still have
-                // them. Report them as deleted only if every voter says so.
-                Err(RepairError::GivenUp(_)) if problem.is_some() => {}
-                Err(err) => problem = Some(err),
-            }
-        }
-        let alone = || RepairError::NoHelp("the Raft group has no other voter".to_owned());
-        Err(problem.unwrap_or_else(alone))
-    }
-
-    async fn repair_segment_from(
-        &self,
-        mut repair: SegmentRepair,
-        group: RaftGroupId,
-        voter: NodeId,
-    ) -> Result<PathBuf, RepairError> {
-        while !repair.wanted().is_empty() {
-            let wanted = repair.wanted();
-            let peer = self.peers.get(voter);
-            let mut reading = LogStream::open(&peer, group, wanted.start, Some(wanted.end)).await?;
-            self.check_source_compacted(&repair, group, voter, &reading)?;
-            while let Some(entries) = reading.next().await? {
-                let push = move || repair.push(&entries).map(|()| repair);
-                repair = self.blocking(push).await??;
-            }
-            if repair.wanted() == wanted {
-                return Err(RepairError::NoHelp(format!(
-                    "the replica on node {voter} does not have log entry {}",
-                    wanted.start
-                )));
-            }
-        }
-        Ok(self.blocking(move || repair.finish()).await??)
-    }
-
-    /// Fails if the replica that we would copy from has not compacted its log far enough. Copying
-    /// its entries could bring back deleted keys whose tombstones we have already removed.
-    fn check_source_compacted(
-        &self,
-        repair: &SegmentRepair,
-        group: RaftGroupId,
-        voter: NodeId,
-        reading: &LogStream,
-    ) -> Result<(), RepairError> {
-        let needed = match self.groups().get(&group).map(|hosted| &hosted.kind) {
-            Some(Kind::Partition(partition)) => {
-                let goal = partition.progress.borrow().compaction;
-                let mature = goal.mature.map_or(goal.tombstones_to, |mature| mature.offset);
-                mature.min(repair.end_offset())
-            }
-            _ => return Ok(()),
-        };
-        if reading.compacted_to >= needed {
-            return Ok(());
-        }
-        let to = reading.compacted_to;
-        Err(RepairError::NoHelp(format!(
-            "node {voter} has compacted up to offset {to}, but must reach offset {needed} before its log can be copied"
-        )))
     }
 }

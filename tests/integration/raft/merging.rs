@@ -1,0 +1,135 @@
+//! The records of merged segments reach new, lagging and corrupt replicas.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use tidelog_log::dump;
+use tidelog_types::batch::{self, Builder, Codec, NewRecord};
+use tidelog_types::{NodeId, Offset, ProducerEpoch, ProducerId};
+
+use crate::cluster::{Cluster, until};
+use crate::repair::{disk, flip, scrub, segments};
+
+/// Keys retire over time, so some of the oldest records survive.
+fn key(offset: u64) -> Vec<u8> {
+    vec![(offset / 50 + offset % 3) as u8]
+}
+
+/// The only batch of its producer.
+fn update(offset: u64) -> Bytes {
+    let mut builder = Builder::new();
+    builder
+        .push(&NewRecord {
+            key: Some(&key(offset)),
+            value: Some(&[7; 100]),
+            ..NewRecord::default()
+        })
+        .unwrap();
+    builder.finish(Codec::None, Some((ProducerId(offset as i64), ProducerEpoch(0), 0))).unwrap()
+}
+
+async fn write(cluster: &Cluster, offsets: Range<u64>) {
+    for offset in offsets {
+        assert_eq!(cluster.produce_batch(update(offset)).await, Offset(offset));
+    }
+}
+
+/// Waits until the first segment on each of the `brokers` replaces at least this many entries.
+async fn merged(cluster: &Cluster, brokers: &[u32], entries: u64) {
+    for id in brokers.iter().map(|broker| node(*broker)) {
+        let end =
+            || dump::segment(&disk(cluster, id), &segments(cluster, id)[0]).ok()?.merged_end();
+        until("the segments are merged", || end().is_some_and(|end| end.0 >= entries)).await;
+    }
+}
+
+/// Checks the newest record of each key on a broker, and that it detects a duplicate of a removed record.
+async fn check(cluster: &Cluster, broker: u32, end: u64) {
+    let partition = cluster.partition(node(broker));
+    until("it has caught up", || partition.watermarks().readable == Offset(end)).await;
+    let (mut next, mut newest) = (Offset::ZERO, BTreeMap::new());
+    while next < Offset(end) {
+        let read = partition.read(next, 1 << 20).await.unwrap();
+        for bytes in &read.batches {
+            batch::each_key(bytes, 1 << 20, |record| {
+                _ = newest.insert(record.key.unwrap().to_vec(), record.offset.0)
+            })
+            .unwrap();
+        }
+        next = read.next;
+    }
+    assert_eq!(newest, (0..end).map(|offset| (key(offset), offset)).collect());
+    cluster.transfer_to(node(broker)).await;
+    write(cluster, 1..2).await;
+}
+
+const fn node(broker: u32) -> NodeId {
+    NodeId::new(broker, 1)
+}
+
+async fn merged_cluster() -> Cluster {
+    let cluster = Cluster::compacting().await;
+    write(&cluster, 0..150).await;
+    merged(&cluster, &[1, 2, 3], 120).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_replica_gets_the_records_and_the_producers() {
+    let mut cluster = merged_cluster().await;
+    cluster.move_to(&[2, 3, 4]).await;
+    check(&cluster, 4, 150).await;
+    cluster.cut_power(node(4)).await;
+    cluster.restart(node(4)).await;
+    check(&cluster, 4, 150).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_was_down_for_long_copies_the_snapshot() {
+    let mut cluster = merged_cluster().await;
+    cluster.kill(node(3)).await;
+    write(&cluster, 150..260).await;
+    merged(&cluster, &[1, 2], 220).await;
+    cluster.restart(node(3)).await;
+    check(&cluster, 3, 260).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupt_merged_segment_is_repaired_online() {
+    let cluster = merged_cluster().await;
+    for id in [1, 2, 3].map(node) {
+        until("only the active segment is not merged", || segments(&cluster, id).len() == 2).await;
+        flip(&cluster, id, &segments(&cluster, id)[0]);
+        let report = scrub(&cluster, id).await;
+        assert!(report.stepped_out.is_empty(), "{report:?}");
+        until("it is repaired", || cluster.running[&id].node.stats().damage_repaired > 0).await;
+    }
+    check(&cluster, 1, 150).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_cannot_be_opened_is_copied_with_its_records() {
+    let mut cluster = merged_cluster().await;
+    cluster.kill(node(2)).await;
+    disk(&cluster, node(2)).flip(&segments(&cluster, node(2))[0], 400).unwrap();
+    cluster.restart_damaged(node(2)).await;
+    check(&cluster, 2, 150).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entries_that_the_others_have_merged_are_repaired_by_offset() {
+    let mut cluster = Cluster::compacting().await;
+    cluster.kill(node(3)).await;
+    cluster.merges = false;
+    cluster.restart(node(3)).await;
+    write(&cluster, 0..150).await;
+    merged(&cluster, &[1, 2], 120).await;
+    flip(&cluster, node(3), &segments(&cluster, node(3))[1]);
+    // The leader needs the corrupt entries for the new replica.
+    cluster.transfer_to(node(3)).await;
+    cluster.move_to(&[2, 3, 4]).await;
+    check(&cluster, 4, 150).await;
+    until("it is repaired", || cluster.running[&node(3)].node.stats().damage_repaired > 0).await;
+    check(&cluster, 3, 150).await;
+}
