@@ -101,6 +101,7 @@ fn focus(canary: Canary) -> &'static str {
         Canary::EvictsBeforeUpload | Canary::SweepNotFenced | Canary::DeletesBeforeManifest => {
             "--only-tiering"
         }
+        Canary::SnapshotWithoutRecords => "--only-compaction",
         _ => "",
     }
 }

@@ -183,6 +183,22 @@ impl Plan {
         }
     }
 
+    /// Keeps the cluster and the faults, but runs only compacted topics and a light load of plain records.
+    pub(crate) fn focus_on_compaction(&mut self) {
+        let transactions = self.transactions;
+        self.focus_on_queues();
+        (self.queues, self.views) = (false, true);
+        self.transactions = transactions && self.compacts_accounts();
+        if Dice::new(self.seed, "replaced view").percent(20) {
+            self.add_replacement();
+        }
+    }
+
+    /// Whether the topic of the transactions is compacted.
+    pub(crate) fn compacts_accounts(&self) -> bool {
+        Dice::new(self.seed, "accounts").pick(&[true, false])
+    }
+
     /// The rack of the client `name`, which is that of one broker. It is empty without racks.
     pub(crate) fn rack_of_client(&self, name: &str) -> String {
         let broker = Dice::new(self.seed, name).within(1..u64::from(self.machines()) + 1);

@@ -55,6 +55,9 @@ struct Arguments {
     /// Like --only-queues, for tiered topics on a faulty object store, and a restore of the cluster
     #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys", "only_combined", "only_mirror", "replace", "every_workload"])]
     only_tiering: bool,
+    /// Like --only-queues, for compacted topics, some with transactions, tiering or a replaced broker
+    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "replace", "every_workload"])]
+    only_compaction: bool,
     /// Wipe a disk in every seed, and replace that broker under further faults
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined"])]
     replace: bool,
@@ -121,6 +124,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = flag.or(arguments.only_combined.then_some("--only-combined"));
     let flag = flag.or(arguments.only_mirror.then_some("--only-mirror"));
     let flag = flag.or(arguments.only_tiering.then_some("--only-tiering"));
+    let flag = flag.or(arguments.only_compaction.then_some("--only-compaction"));
     let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
@@ -150,6 +154,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_mirror();
     } else if arguments.only_tiering {
         plan.focus_on_tiering();
+    } else if arguments.only_compaction {
+        plan.focus_on_compaction();
     } else if arguments.replace {
         plan.add_replacement();
     }

@@ -70,5 +70,10 @@ pub(crate) fn last_terms(disk: &TracedDisk) -> BTreeMap<String, Term> {
         Some((group, term))
     };
     let groups = disk.list(data).unwrap_or_default().into_iter();
-    groups.filter(|group| !group.ends_with(REPLACED)).filter_map(last).collect()
+    groups
+        .filter(|group| {
+            !group.ends_with(REPLACED) && !group.ends_with(".copy") && !group.ends_with(".new")
+        })
+        .filter_map(last)
+        .collect()
 }

@@ -1,11 +1,15 @@
 //! Once faults and writes have stopped, the replicas of a Raft group hold identical, uncorrupted
-//! entries. Entries are compared by their chained checksums.
+//! entries. Entries are compared by their chained checksums. Merged segments have no Raft entries, so
+//! replicas with any must also have the same newest committed record of each key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::path::Path;
 
-use tidelog_log::disk::Disk;
+use tidelog_log::disk::{Disk, read_all};
 use tidelog_log::{dump, sim::SimDisk};
+use tidelog_types::batch::{BatchKind, SharedBatch, each_key};
+use tidelog_types::transaction::AbortedSet;
 
 use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
@@ -21,6 +25,7 @@ pub(crate) fn check(
     copies_min: impl Fn(&str) -> usize,
 ) -> Result<(), String> {
     let mut groups: BTreeMap<String, Vec<(u32, Entries)>> = BTreeMap::new();
+    let mut merged = BTreeSet::new();
     for (broker, disk) in disks {
         let disk = disk.durable();
         let mut groups_here = disk.list(Path::new(DATA_DIR)).unwrap_or_default();
@@ -29,7 +34,8 @@ pub(crate) fn check(
         for group in groups_here {
             let dir = Path::new(DATA_DIR).join(&group);
             if let Ok(files) = disk.list(&dir) {
-                let entries = entries(&disk, &dir, &files)?;
+                let (entries, has_merged) = entries(&disk, &dir, &files)?;
+                merged.extend(has_merged.then_some(dir));
                 groups.entry(group).or_default().push((*broker, entries));
             }
         }
@@ -40,20 +46,82 @@ pub(crate) fn check(
             return Err(format!("{group} has {} replicas", replicas.len()));
         }
         agree(group, replicas)
-    })
+    })?;
+    merged.iter().try_for_each(|dir| tables_agree(disks, dir))
 }
 
-fn entries(disk: &SimDisk, dir: &Path, files: &[String]) -> Result<Entries, String> {
+fn tables_agree(disks: &[(u32, &TracedDisk)], dir: &Path) -> Result<(), String> {
+    let disks = disks.iter().map(|(broker, disk)| (*broker, disk.durable()));
+    let tables = disks.filter(|(_, disk)| disk.list(dir).is_ok()).map(|(broker, disk)| {
+        table(&disk, dir)
+            .map(|table| (broker, table))
+            .map_err(|err| format!("{}: {err}", dir.display()))
+    });
+    match tables.collect::<Result<Vec<_>, _>>()?.windows(2).find(|pair| pair[0].1 != pair[1].1) {
+        Some(pair) => {
+            Err(format!("{}: two brokers have different newest records: {pair:?}", dir.display()))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The offset of the newest committed record of each key that is not deleted.
+fn table(disk: &SimDisk, dir: &Path) -> Result<BTreeSet<u64>, Box<dyn Error>> {
+    let mut batches = Vec::new();
+    for file in disk.list(dir)?.iter().filter(|file| file.ends_with(".log")) {
+        let bytes = read_all(disk, &dir.join(file))?;
+        for entry in dump::segment(disk, &dir.join(file))? {
+            let entry = entry??;
+            // Only the padding follows the body.
+            let mut start = (entry.position + entry.bytes) as usize
+                - (entry.body_bytes as usize).next_multiple_of(8);
+            for info in entry.batches.iter().filter(|_| !entry.header.void) {
+                batches.push(SharedBatch::stamped(
+                    bytes[start..][..info.bytes as usize].to_vec().into(),
+                ));
+                start += info.bytes as usize;
+            }
+        }
+    }
+    let mut aborted = AbortedSet::default();
+    batches
+        .iter()
+        .for_each(|batch| aborted.observe(batch.producer_id(), batch.base_offset(), batch.kind()));
+    batches.retain(|batch| match batch.kind() {
+        BatchKind::Transactional => !aborted.contains(batch.producer_id(), batch.base_offset()),
+        kind => kind == BatchKind::Plain,
+    });
+    let mut newest = BTreeMap::new();
+    for batch in batches {
+        each_key(&batch.into_bytes(), 1 << 24, |record| {
+            newest.insert(
+                record.key.map(<[u8]>::to_vec),
+                (!record.is_tombstone).then_some(record.offset.0),
+            );
+        })?;
+    }
+    Ok(newest.into_values().flatten().collect())
+}
+
+/// Returns the entries after the last merged segment, and whether there is one.
+fn entries(disk: &SimDisk, dir: &Path, files: &[String]) -> Result<(Entries, bool), String> {
+    let mut has_merged = false;
     let mut entries = Entries::new();
     for file in files.iter().filter(|file| file.ends_with(".log")) {
         let path = dir.join(file);
         let shown = |err: &dyn std::fmt::Display| format!("{}: {err}", path.display());
-        for entry in dump::segment(disk, &path).map_err(|err| shown(&err))? {
+        let segment = dump::segment(disk, &path).map_err(|err| shown(&err))?;
+        let is_merged = segment.merged_end().is_some();
+        for entry in segment {
             let header = entry.map_err(|err| shown(&err))?.map_err(|err| shown(&err))?.header;
             entries.push((header.position.index.0, header.position.term.0, header.chain));
         }
+        if is_merged {
+            has_merged = true;
+            entries.clear();
+        }
     }
-    Ok(entries)
+    Ok((entries, has_merged))
 }
 
 fn agree(group: &str, replicas: &[(u32, Entries)]) -> Result<(), String> {

@@ -95,9 +95,11 @@ impl Stage {
     }
 
     async fn create_accounts(&self, client: &Client) -> Result<(), Failure> {
-        let policy = Dice::new(self.plan.seed, "accounts").pick(&["compact", "delete"]);
+        let policy = if self.plan.compacts_accounts() { "compact" } else { "delete" };
+        let markers_stay = Dice::new(self.plan.seed, "markers").pick(&["0", "3000", "86400000"]);
         let new = NewTopic::new(ACCOUNTS.parse()?).partitions(PARTITIONS);
         let new = new.config("cleanup.policy", policy).config("min.cleanable.dirty.ratio", "0.3");
+        let new = new.config("delete.retention.ms", markers_stay);
         self.create(client, "auditor", new.config("segment.bytes", "4096")).await;
         self.create(client, "auditor", NewTopic::new(COPIES.parse()?).partitions(1)).await;
         Ok(())
