@@ -51,7 +51,8 @@ impl Coalescer {
 /// runs end at different offsets on each replica, and after each compaction.
 pub(super) struct Selection {
     batches: Coalescer,
-    from: Offset,
+    /// The first batch with records always fits. Some clients advance only by the records they get.
+    has_records: bool,
     missing: Range<Offset>,
     budget: ByteBudget,
     may_pass: usize,
@@ -62,10 +63,10 @@ impl Selection {
     pub(super) fn new(offsets: Range<Offset>, bytes_max: usize) -> Self {
         Self {
             batches: Coalescer::default(),
-            from: offsets.start,
+            has_records: false,
             missing: offsets,
             budget: ByteBudget(bytes_max),
-            may_pass: bytes_max.min(PASSED_MAX),
+            may_pass: bytes_max.saturating_sub(1).min(PASSED_MAX),
             last_bytes: 0,
         }
     }
@@ -80,11 +81,12 @@ impl Selection {
         }
         let is_free = !batch.has_records() && self.batches.extends_to(next);
         self.last_bytes = if is_free { 0 } else { batch.size() };
-        let fits = self.budget.take(self.last_bytes) || start == self.from;
+        let fits = self.budget.take(self.last_bytes) || !self.has_records;
         if next > end || !fits || (is_free && self.may_pass == 0) {
             return false;
         }
         self.may_pass -= usize::from(is_free);
+        self.has_records |= batch.has_records();
         self.missing.start = next;
         self.batches.push(batch, start..next);
         next < end
@@ -92,7 +94,7 @@ impl Selection {
 
     /// Whether another batch of the last one's size would fit. If not, reading on would waste I/O.
     pub(super) const fn has_room(&self) -> bool {
-        self.budget.0 >= self.last_bytes
+        self.budget.0 >= self.last_bytes || !self.has_records
     }
 
     pub(super) fn finish(mut self) -> Vec<SharedBatch> {

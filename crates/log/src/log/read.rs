@@ -18,7 +18,8 @@ impl Log {
     /// Reads whole batches from offset `from` up to `until` or [`Log::written_end`]. May block.
     ///
     /// Returns at least one batch if there is any, and up to `bytes_max` bytes. The first batch may
-    /// start before `from`. Consecutive batches without records are returned as one.
+    /// start before `from`. Consecutive batches without records are returned as one, and the
+    /// first batch with records after them may exceed `bytes_max` too.
     pub fn read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
         self.read_shared(from, until, bytes_max).map(|batches| Read::copied(batches, from))
     }

@@ -168,7 +168,10 @@ impl SegmentView {
         let counts = format!(
             "{}, {}",
             plural(self.entry_count, "valid entry").replace("entrys", "entries"),
-            plural(self.record_count, "record")
+            plural(
+                self.record_count,
+                if self.merged_end_index.is_some() { "offset" } else { "record" }
+            )
         );
         page.verdict(self.whole, if self.whole { format!("{counts}, no damage") } else { counts })
     }
