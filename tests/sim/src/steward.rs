@@ -185,6 +185,8 @@ impl Stage {
         let begun = now();
         let deadline = || begun.max(self.healed_at(Needs::Everything)) + SETTLES_WITHIN;
         loop {
+            // One look can take seconds if it tries a removed broker, and is outdated by then.
+            let looked_at = now();
             let found = match timeout(SETTLES_WITHIN, self.seen(admin, roster)).await {
                 Ok(Ok(seen)) => the_removed_hold_nothing::check(&left, &seen),
                 Ok(Err(err)) => Err(err),
@@ -198,7 +200,7 @@ impl Stage {
                     changes.bootstrap.extend(joined);
                     return Ok(());
                 }
-                Err(what) if now() >= deadline() => return Err(what),
+                Err(what) if looked_at >= deadline() => return Err(what),
                 Err(what) => self.trace.line(format_args!("steward not settled: {what}")),
             }
             sleep(Duration::from_millis(500)).await;
