@@ -90,7 +90,10 @@ async fn a_replica_that_was_down_for_long_copies_the_snapshot() {
     let mut cluster = merged_cluster().await;
     cluster.kill(node(3)).await;
     write(&cluster, 150..260).await;
-    merged(&cluster, &[1, 2], 220).await;
+    // A leader purges only once its attempts to reach the dead replica have timed out.
+    let follower = 3 - cluster.leader().await.broker.0;
+    merged(&cluster, &[follower], 220).await;
+    cluster.transfer_to(node(follower)).await;
     cluster.restart(node(3)).await;
     check(&cluster, 3, 260).await;
 }
