@@ -96,7 +96,10 @@ impl Stage {
 
     async fn create_accounts(&self, client: &Client) -> Result<(), Failure> {
         let policy = if self.plan.compacts_accounts() { "compact" } else { "delete" };
-        let markers_stay = Dice::new(self.plan.seed, "markers").pick(&["0", "3000", "86400000"]);
+        // A mirror stops if it falls further behind than this.
+        let choices: &[&str] =
+            if self.plan.mirror { &["86400000"] } else { &["0", "3000", "86400000"] };
+        let markers_stay = Dice::new(self.plan.seed, "markers").pick(choices);
         let new = NewTopic::new(ACCOUNTS.parse()?).partitions(PARTITIONS);
         let new = new.config("cleanup.policy", policy).config("min.cleanable.dirty.ratio", "0.3");
         let new = new.config("delete.retention.ms", markers_stay);
