@@ -87,7 +87,7 @@ impl RecordCopy {
     /// Writes the next batches.
     ///
     /// # Errors
-    /// A batch is corrupt or has the wrong offsets, or an I/O error.
+    /// If a batch is corrupt or does not start at the next offset, or if a write fails.
     pub fn push(&mut self, batches: Vec<SharedBatch>) -> Result<(), Error> {
         self.writer.push_batches(batches)
     }

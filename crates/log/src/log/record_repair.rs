@@ -53,7 +53,7 @@ impl RecordRepair {
     /// Writes the next wanted batches, and copies the intact ones that follow them. Blocks.
     ///
     /// # Errors
-    /// A batch is corrupt or has the wrong offsets, or an I/O error.
+    /// If a batch is corrupt or does not start at the next offset, or if a write fails.
     pub fn push(&mut self, batches: Vec<SharedBatch>) -> Result<(), Error> {
         self.rewrite.push_batches(batches)?;
         loop {

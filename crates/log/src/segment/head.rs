@@ -51,7 +51,7 @@ impl Head {
     }
 
     /// Whether a segment with this header, whose entries end at `end`, is followed by `next` without
-    /// a gap. The indexes and checksums of a merged segment are its own, so only its offsets count.
+    /// a gap. A merged segment renumbers its entries, so only its end offset is compared.
     pub(crate) fn leads_to(&self, end: LogTail, next: LogTail) -> bool {
         if self.merged_end.is_some() { end.next_offset == next.next_offset } else { end == next }
     }

@@ -97,7 +97,7 @@ async fn send(
         vote: vote.as_ref().map(wire::vote_out),
         start_bytes: bytes.len() as u64,
         end: end.0,
-        // The copy may hold old values, so no tombstone may expire on the word of the log that it replaces.
+        // Report no progress during a copy: it may hold old values, whose tombstones must not expire.
         compacted_to: if log.is_copying() { 0 } else { log.compacted().to.0 },
         first: first.0,
         keeps_records: log.keeps_records(),

@@ -38,7 +38,8 @@ pub(super) async fn serve(
     request: &v1::ReadLogRequest,
 ) -> Result<mpsc::Receiver<Result<v1::ReadLogResponse, Status>>, Status> {
     let log = handler.log();
-    // A repair of its own resets the log's progress, but brings back no value whose tombstone is gone.
+    // Count released segments as compacted, even after a repair has reset the log's progress: a
+    // repair never restores a value whose tombstone has expired.
     let compacted_to = log.compacted().to.max(log.released_to()).0;
     let offsets = Offset(request.from)..Offset(request.until.unwrap_or(u64::MAX));
     let batches = handler.read_records(offsets, MESSAGE_BYTES).await?;

@@ -43,8 +43,8 @@ impl Shared {
     }
 }
 
-/// The last new start of `log` from which it could still serve a replica with this progress. After a power
-/// loss, that replica asks for its own last entry again.
+/// The highest index up to which `log` can release more segments, given a replica's progress. That
+/// replica's last synced entry stays in the Raft log, because it fetches it again after a power loss.
 fn releasable(log: &Log, compacted_to: Offset, synced_end: LogIndex) -> Option<LogIndex> {
     let last = log.segments().into_iter().rfind(|segment| {
         segment.started && segment.base_offset <= compacted_to && segment.first_index < synced_end

@@ -6,7 +6,8 @@
 //! 8  per row: offset 8, key bytes 4, the key
 //! ```
 //!
-//! Compaction would remove the record of a lost row, so every block is verified.
+//! Every block is verified: if corruption dropped a row, compaction would remove that key's newest
+//! record.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

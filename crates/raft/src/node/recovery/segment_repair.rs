@@ -111,7 +111,8 @@ impl Shared {
     async fn release_corrupt(&self, log: &Arc<Log>, segment: LogIndex) -> Result<(), RepairError> {
         let pending =
             || RepairError::NoHelp("the segment must first leave the Raft log".to_owned());
-        // openraft forgets a purge that it had postponed as the leader, so a retry asks for a later one.
+        // If a leader steps down with a purge pending, openraft runs it only after a newer snapshot.
+        // So each retry requests a later checkpoint, if there is one.
         let ends = Vec::from_iter(
             log.segments()
                 .iter()

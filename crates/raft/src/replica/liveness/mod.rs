@@ -162,7 +162,8 @@ impl Liveness {
     /// The age of the last coalesced heartbeat that a majority of `voters` has confirmed.
     fn majority_silence(&self, voters: &BTreeSet<NodeId>, me: NodeId) -> Duration {
         let age = |voter: &NodeId| {
-            // A silent voter gets no patience, so that a leader that is cut off stops serving in time.
+            // Extend the timeout only for a voter that still responds, so that a leader that is cut
+            // off stops serving in time.
             let is_latest = || {
                 self.contact.member(*voter).standing == Standing::Current
                     && self.peers.silence(*voter) < LATE_AFTER
