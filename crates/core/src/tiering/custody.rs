@@ -104,6 +104,9 @@ pub(super) async fn keep(cx: &Context) {
         };
         let pause = turn.finish(cx, step.await).map_or(INTERVAL_PER_CLAIM, |()| IDLE_INTERVAL);
         inspect_at = Instant::now() + pause;
+        if pause < IDLE_INTERVAL {
+            renew_at = renew_at.max(inspect_at);
+        }
     }
 }
 
@@ -112,12 +115,17 @@ impl Context {
     pub(super) fn confirm_store(&self, intent: Intent) -> BoxFuture<'_, Result<(), StoreError>> {
         async move {
             let called = Instant::now();
+            let known = || {
+                self.guard().last.locked().clone().filter(|(time, result)| match result {
+                    Ok(()) => *time + intent.tolerance() > called && !self.lacks_claim(),
+                    Err(_) => *time + FAILURE_TIME > called,
+                })
+            };
+            if let Some((_, result)) = known() {
+                return result;
+            }
             let _turn = self.guard().turn.acquire().await;
-            let known = self.guard().last.locked().clone().filter(|(time, result)| match result {
-                Ok(()) => *time + intent.tolerance() > called && !self.lacks_claim(),
-                Err(_) => *time + FAILURE_TIME > called,
-            });
-            if let Some((_, result)) = known {
+            if let Some((_, result)) = known() {
                 return result;
             }
             if self.inspect().await?.0 != Custody::Unclaimed || !self.uses_claims() {

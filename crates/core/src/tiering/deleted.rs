@@ -18,6 +18,9 @@ use crate::Core;
 use crate::cluster::Cluster;
 
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// How many deletions share one check of the store.
+const OBJECTS_PER_CHECK: usize = 10_000;
+
 /// By this time after a deletion, the topic's last uploads have ended.
 const UPLOADS_END_AFTER: Duration = Duration::from_secs(300);
 
@@ -137,16 +140,19 @@ async fn delete_objects(cx: &Context, id: TopicId, topic: &DeletedTopic) -> Resu
     }
     let mut origins = topic.origins.clone();
     origins.retain(|origin| cx.cluster.machine().owns_objects_of(origin.cluster));
+    let mut names = Vec::new();
     for origin in origins {
         for partition in 0..topic.partitions {
             for kind in ObjectKind::ALL {
                 let folder = Folder::partition(origin, PartitionId(partition), kind);
-                let names =
-                    cx.bucket.ids(&folder).await?.iter().map(|(id, _)| folder.object(id)).collect();
-                cx.delete(names).await?;
+                names.extend(cx.bucket.ids(&folder).await?.iter().map(|(id, _)| folder.object(id)));
+            }
+            if names.len() >= OBJECTS_PER_CHECK {
+                cx.delete(std::mem::take(&mut names)).await?;
             }
         }
     }
+    cx.delete(names).await?;
     info!(topic = %topic.name, %id, "deleted the objects of a deleted topic");
     cx.propose(TieringChange::Forget(id)).await
 }

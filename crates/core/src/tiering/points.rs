@@ -10,6 +10,7 @@ use tidelog_state::metadata::TierMode;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, Timestamp};
 use tokio::time::Instant;
 
+use super::custody::Intent;
 use super::schedule::{Task, Turn};
 use super::snapshots::{self, Series};
 use super::store::{Context, damage};
@@ -17,16 +18,22 @@ use super::{StoreError, status};
 use crate::cluster::hosted::can_serve;
 
 const TICK: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs until the broker stops. It works while the broker is the controller.
 pub(super) async fn back_up(cx: &Context) {
     let mut series = None;
+    let mut has_failed = false;
     let mut due = Instant::now();
     loop {
         let turn = Task::Points.next_turn(cx, TICK).await;
-        if turn.is_requested() || series.is_none() || due <= Instant::now() {
+        if turn.is_requested() || series.is_none() && !has_failed || due <= Instant::now() {
             due = Instant::now() + cx.core.config.remote.offsets_every.0;
             let step = step(cx, series, &turn).await;
+            has_failed = step.is_err();
+            if has_failed {
+                due = due.min(Instant::now() + RETRY_DELAY);
+            }
             series = turn.finish(cx, step).flatten();
         }
     }
@@ -42,6 +49,7 @@ async fn step(
     if !can_serve(&leadership) || metadata == 0 || !cx.uses_claims() {
         return Ok(None);
     }
+    cx.confirm_store(Intent::Upload).await?;
     let folder = Folder::points(cx.bucket.cluster());
     let mut series = Series::resume(
         cx,

@@ -53,7 +53,11 @@ struct Row {
 pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let topics = describe_all(&client).await?;
-    let (sizes, remote) = join(replica_sizes(&client.admin()), remote_sizes(&client)).await;
+    let (sizes, remote) = if globals.output().is_plain() {
+        (Ok(ReplicaSizes::new()), HashMap::new())
+    } else {
+        join(replica_sizes(&client.admin()), remote_sizes(&client)).await
+    };
     let sizes = sizes?;
     let rows: Vec<Row> = topics
         .into_iter()

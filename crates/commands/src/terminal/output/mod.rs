@@ -82,6 +82,11 @@ impl Output {
         Self { layout, colored: terminal && color.is_allowed(), zone }
     }
 
+    /// Whether the output is tab-separated text, which lacks some columns.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.layout == Layout::Plain
+    }
+
     /// Returns the time zone for printing times.
     #[must_use]
     pub const fn zone(&self) -> Zone {

@@ -111,8 +111,9 @@ impl Leader<'_> {
         if !self.has_effects() {
             return Capture::of(&self.partition).await;
         }
-        let (None, Some((id, _))) = (self.cleared(), self.partition.archive().manifest) else {
-            return Ok(self.cleared().unwrap_or_default());
+        let cleared = self.cleared();
+        let (None, Some((id, _))) = (&cleared, self.partition.archive().manifest) else {
+            return Ok(cleared.unwrap_or_default());
         };
         let folder = self.cx.bucket.folder(self.group(), ObjectKind::Manifest);
         let Ok((manifest, backup)) = damage(self.cx.bucket.manifest(&folder, id).await)? else {

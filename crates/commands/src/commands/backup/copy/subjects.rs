@@ -44,7 +44,9 @@ pub(super) async fn copy(
             (level != own_level).then_some(Setting::Compatibility(Some(level))),
             (mode != own_mode).then_some(Setting::Mode(Some(mode))),
         ];
-        schemas.configure(Some(&to), &Vec::from_iter(changes.into_iter().flatten())).await?;
+        if changes.iter().any(Option::is_some) {
+            schemas.configure(Some(&to), &Vec::from_iter(changes.into_iter().flatten())).await?;
+        }
     }
     Ok(())
 }
