@@ -9,4 +9,8 @@ between the source and the twin, so `identities` compares those with the source 
 
 `TWIN_SEEDS=0..200` selects the seeds, with an exclusive end. A seed determines its history and its
 route, so `TWIN_SEEDS=17..18` repeats one. A failure names a file with all observations.
+
+`TWIN_MIRROR_SEEDS` does the same for the paths in `switchovers`, which use a second site. There,
+`mirrors` acts as the operator, and `separation` and `conflicts` check what a rejoin does with the
+changes that each site made on its own. Several processes can run a range of seeds each.
 """

@@ -1,5 +1,7 @@
 """Runs many histories on one source and one twin, so that they share the brokers and the moves."""
 
+import re
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -36,6 +38,10 @@ class Experiment(ExitStack):
         self._binary = binary
         self._numbers = count()
         self._differences = []
+        # The `Separation` that the last promotion or failover began.
+        self.separation = None
+        # The clients that stayed at a former site. Their observations are saved, but not compared.
+        self.strays = []
 
     def start(self, seeds):
         self.site, self.twin_site = in_parallel(self.new_site, [None, None])
@@ -57,8 +63,20 @@ class Experiment(ExitStack):
         store = store or self.enter_context(Directory(self.new_folder("store")))
         return self.enter_context(Site(self.new_folder("site"), self._binary, store))
 
+    def restore(self, lost):
+        """Kills a site, and returns a new one that is restored from its store."""
+        cluster = lost.call("DescribeCluster").cluster_id
+        lost.kill()
+        site = self.new_site(lost.store)
+        shutil.copytree(lost.folder / "sources", site.folder / "sources", dirs_exist_ok=True)
+        site.admin.run(f"cluster restore --cluster {cluster} --take-over -y")
+        return site
+
     def switch_to(self, site):
         self.site.kill()
+        self.redirect_clients(site)
+
+    def redirect_clients(self, site):
         self.site = site
         for tenant in self.moved:
             tenant.site = site
@@ -71,6 +89,7 @@ class Experiment(ExitStack):
         self._on_both_sides(lambda tenant: script.play(tenant, phase, script.draw(tenant, length)))
 
     def move(self, path):
+        path.prepare(self)
         collect = partial(identities.collect, moved_ms=time.time() * 1000)
         before = in_parallel(collect, self.moved)
         mirrors = self._mirrors()
@@ -97,6 +116,17 @@ class Experiment(ExitStack):
         if expected != actual:
             self._differences.append(Difference(tenant.seed, label, subject, expected, actual))
 
+    def owner_of(self, text):
+        """Returns the tenant that `text` names, or else the first one."""
+        named = (tenant for tenant in self.moved if re.search(rf"\b{tenant.prefix}", text))
+        return next(named, self.moved[0])
+
+    def report(self, label, subject, text):
+        """Records a fault that the twin cannot show."""
+        difference = Difference(self.owner_of(text).seed, label, subject, None, text)
+        if difference not in self._differences:
+            self._differences.append(difference)
+
     def differences(self):
         found = list(self._differences)
         for twin, moved in zip(self.twins, self.moved, strict=True):
@@ -118,7 +148,7 @@ class Experiment(ExitStack):
     def _save_observations(self):
         file = self.folder / "observations.txt"
         with file.open("w") as output:
-            for tenant in self.moved:
+            for tenant in self.moved + self.strays:
                 for (label, subject), value in tenant.observations.items():
                     print(f"seed {tenant.seed} [{label}] {subject} = {value!r}", file=output)
         return file

@@ -2,7 +2,8 @@
 
 RECORDS = {"records", "key-versions"}
 POSITIONS = {"offsets", "append-times"}
-TOPICS = {"partitions", "topic-configs", "write-modes"}
+CONFIGS = {"topic-configs", "site-configs"}
+TOPICS = {"partitions", "write-modes"} | CONFIGS
 QUEUES = {"queues", "queue-progress", "exchanges"}
 SECURITY = {"users", "tokens", "acls", "quotas"}
 CLUSTER = SECURITY | {"defaults", "deleted-topics", "schemas", "schema-history"}
@@ -10,14 +11,21 @@ NEVER_CARRIED = {"producers", "group-members", "queue-leases", "queue-ttls", "br
 KINDS = {"topic-ids", "group-offsets", "queue-history", "mirrors"}.union(
     RECORDS, POSITIONS, TOPICS, QUEUES, CLUSTER, NEVER_CARRIED
 )
+MIRRORED = {"offsets", "partitions", "topic-configs", "group-offsets"}.union(
+    RECORDS, QUEUES, SECURITY, {"schemas", "schema-history"}
+)
 
 CARRIED = {
     "cluster restore": KINDS - NEVER_CARRIED,
     "topic restore": RECORDS | POSITIONS | TOPICS | CLUSTER,
     "topic import": RECORDS | (TOPICS - {"write-modes"}) | QUEUES | {"group-offsets"},
-    "topic copy": RECORDS | {"topic-configs", "exchanges"} | (CLUSTER - {"acls", "schema-history"}),
-    "cluster export": {"partitions", "topic-configs", "defaults", "queues", "exchanges", "schemas"}
+    "topic copy": RECORDS | CONFIGS | {"exchanges"} | (CLUSTER - {"acls", "schema-history"}),
+    "cluster export": CONFIGS
+    | {"partitions", "defaults", "queues", "exchanges", "schemas"}
     | SECURITY - {"tokens"},
+    "mirror promote": MIRRORED,
+    "mirror failover": MIRRORED,
+    "mirror rejoin": MIRRORED,
 }
 
 

@@ -33,6 +33,9 @@ class Path(ABC):
     def keeps(self, label):
         return not {label, kind_of(label)} & self.exempt
 
+    def prepare(self, experiment):
+        """Runs the part of the move during which the history continues."""
+
     @abstractmethod
     def move(self, experiment):
         """Moves the tenants in `experiment.moved`."""
@@ -59,11 +62,7 @@ class ClusterRestore(Path):
         time.sleep(UPLOAD_WAIT_S)
 
     def restore(self, experiment):
-        source = experiment.site
-        lost = source.call("DescribeCluster").cluster_id
-        source.kill()
-        experiment.switch_to(experiment.new_site(source.store))
-        experiment.site.admin.run(f"cluster restore --cluster {lost} --take-over -y")
+        experiment.switch_to(experiment.restore(experiment.site))
 
 
 class RestoreAndCrash(ClusterRestore):
@@ -142,7 +141,7 @@ class TopicCopy(Path):
 
     def move(self, experiment):
         for_each_topic(experiment, self._copy)
-        in_parallel(_delete_tap, experiment.moved)
+        in_parallel(lambda tenant: self._replace_tap(experiment, tenant), experiment.moved)
 
     def adjust_twin(self, twin):
         super().adjust_twin(twin)
@@ -154,6 +153,24 @@ class TopicCopy(Path):
                 if groups.unread(logs, offsets):
                     for partition in offsets:
                         groups.seek_to(twin, group, role, partition, 0)
+        if _is_protected(twin):
+            self._lease_early_record(twin)
+
+    def _replace_tap(self, experiment, tenant):
+        """The first queue of a protected copy takes over the position of a placeholder."""
+        had_tap = "tap" in tenant.queue_settings
+        _delete_tap(tenant)
+        if _is_protected(tenant):
+            leased = self._lease_early_record(tenant)
+            if had_tap:
+                experiment.expect(tenant, "queue-progress", "the first queue", ["early"], leased)
+
+    def _lease_early_record(self, tenant):
+        tenant.call("ProduceRecords", topic=tenant.name("log"), records=[{"value": b"early"}])
+        queues.create_at_end(tenant, None, "tap")
+        leased = records.values(queues.lease(tenant, "tap"))
+        _delete_tap(tenant)
+        return leased
 
     def _copy(self, experiment, tenant, role):
         name = tenant.name(role)
@@ -176,6 +193,10 @@ class ClusterExport(Path):
 def for_each_topic(experiment, action):
     tasks = [(tenant, role) for tenant in experiment.moved for role in topics.ROLES]
     in_parallel(lambda task: action(experiment, *task), tasks)
+
+
+def _is_protected(tenant):
+    return topics.own_configs(topics.describe(tenant, "log")).get("queue.protection") == "true"
 
 
 def _delete_tap(tenant):

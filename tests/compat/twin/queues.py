@@ -106,7 +106,9 @@ def lease(tenant, role, count=1000):
         page = call(tenant, "Receive", role, **request).deliveries
         if not page:
             break
-        leased += page
+        uncopied = [each for each in page if value_of(each.record) in tenant.uncopied]
+        settle(tenant, role, [(delivery, ACK) for delivery in uncopied])
+        leased += [delivery for delivery in page if delivery not in uncopied]
     return sorted(leased, key=lambda delivery: delivery.receipt.partition)
 
 

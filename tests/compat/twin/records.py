@@ -31,7 +31,7 @@ def fetch(tenant, role, partition):
         return page.next_offset >= page.high_watermark
 
     wait_until(read_on, f"the end of {role}", TIMEOUT_S / 4)
-    return found
+    return [stored for stored in found if value_of(stored.record) not in tenant.uncopied]
 
 
 def read(tenant, role):
@@ -177,7 +177,8 @@ def consume_with_librdkafka(tenant, _rng, role):
                 raise TimeoutError(f"librdkafka did not reach the end of {topic}")
             if not message.error():
                 value = message.value() and message.value().strip()
-                by_key[message.key() or value].append(value)
+                if not value or value.decode() not in tenant.uncopied:
+                    by_key[message.key() or value].append(value)
             elif message.error().code() == KafkaError._PARTITION_EOF:
                 unfinished.discard(message.partition())
             else:

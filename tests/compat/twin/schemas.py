@@ -35,6 +35,7 @@ def delete_version(tenant, rng, role):
 def delete(tenant, rng, role):
     for query in rng.choice([[""], ["", "?permanent=true"]]):
         tenant.site.registry("DELETE", f"/subjects/{subject(tenant, role)}{query}")
+        tenant.has_purged_subject |= bool(query)
 
 
 def set_level(tenant, rng, role):
@@ -58,8 +59,8 @@ def inspect(tenant, _rng, role):
         ),
         ("schema-history", "mode", f"/mode/{name}"),
         ("schemas/modes", "effective mode", f"/mode/{name}?defaultToGlobal=true"),
-        ("schema-history", "versions", f"/subjects/{name}/versions"),
-        ("schema-history", "all versions", f"/subjects/{name}/versions?deleted=true"),
+        ("schema-history/numbers", "versions", f"/subjects/{name}/versions"),
+        ("schema-history/numbers", "all versions", f"/subjects/{name}/versions?deleted=true"),
     ]:
         tenant.observe(label, what, tenant.site.registry("GET", path))
     return [json.loads(version["schema"]) for version in versions(tenant, role)]

@@ -52,7 +52,7 @@ RANDOM = [
     *steps(topics.add_partition, "log", "partitions") * 2,
     *steps(topics.make_read_only, TOPICS, "write-modes"),
     *steps(topics.make_writable, TOPICS, "write-modes") * 2,
-    *steps(topics.pause_uploads, TOPICS, "topic-configs"),
+    *steps(topics.pause_uploads, TOPICS, "site-configs"),
     *steps(topics.upload, f"{TOPICS} jobs", "records") * 3,
     *steps(records.produce, "log table", "records") * 10,
     *steps(records.transact, "log log table", "records") * 5,
@@ -125,8 +125,8 @@ CLOSING = [
 ]
 
 
-def draw(tenant, count):
-    return Random(f"steps {tenant.seed} {tenant.step_number}").choices(RANDOM, k=count)
+def draw(tenant, count, choices=RANDOM):
+    return Random(f"steps {tenant.seed} {tenant.step_number}").choices(choices, k=count)
 
 
 def play(tenant, phase, script, may_fail=True):

@@ -33,7 +33,8 @@ class Site(Broker):
         self.store = store
         self.listeners["registry"] = self._allocate_addresses()
         self._channel = grpc.insecure_channel(
-            self.address("client"), [("grpc.enable_http_proxy", 0)]
+            self.address("client"),
+            [("grpc.enable_http_proxy", 0), ("grpc.max_reconnect_backoff_ms", 200)],
         )
         self._methods = dict(_methods(self._channel))
 
@@ -63,8 +64,17 @@ class Site(Broker):
     def set_defaults(self, configs):
         self.call("AlterTopicDefaults", configs=pairs(configs))
 
+    def topics(self):
+        """Returns the description of each topic that is not internal, by name."""
+        found = self.call("DescribeTopics", topics=self._topic_names(), include_configs=True)
+        return {result.topic.name: result.topic for result in found.results}
+
     def kill(self):
         self.brokers[1].kill()
+
+    def _topic_names(self):
+        listed = self.call("ListTopics").topics
+        return [topic.name for topic in listed if not topic.name.startswith("__")]
 
     def _call_once(self, method, token, fields):
         send, request = self._methods[method]

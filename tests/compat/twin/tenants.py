@@ -2,6 +2,7 @@
 
 import time
 from collections import defaultdict
+from copy import deepcopy
 
 from .inventory import kind_of
 
@@ -31,6 +32,15 @@ class Tenant:
         self.tokens = []
         self.leases = defaultdict(list)
         self.queue_settings = {}
+        self.has_purged_subject = False
+        # The values that a failover gave up and a rejoin kept. The twin never had them.
+        self.uncopied = set()
+
+    def fork(self):
+        """Returns clients that continue on their own, and whose records have other values."""
+        fork = deepcopy(self, {id(self.site): self.site, id(self.observations): {}})
+        fork.step_number *= 1000
+        return fork
 
     def name(self, role):
         return self.renamed.get(role, self.prefix + role)

@@ -1,4 +1,4 @@
-"""Seeded histories, each moved by one path or by two in a row."""
+"""Seeded histories, each moved by one path or by several in a row."""
 
 import os
 
@@ -12,6 +12,15 @@ from .paths import (
     TopicCopy,
     TopicImport,
     TopicRestore,
+)
+from .switchovers import (
+    Failback,
+    FailbackToRestoredSite,
+    Failover,
+    FailoverToRestoredStandby,
+    Promotion,
+    PromotionOfRestoredStandby,
+    UnplannedFailback,
 )
 from .unplanned import UnplannedRestore
 
@@ -30,24 +39,48 @@ ROUTES = [
     (TopicImport, ClusterRestore),
     (TopicRestore, TopicCopy),
 ]
-SEEDS = range(*map(int, os.environ.get("TWIN_SEEDS", "0..5").split("..")))
+# A failback after a promotion swaps the roles of the sites.
+MIRROR_ROUTES = [
+    (Failover, Failback),
+    (Promotion, UnplannedFailback),
+    (ClusterRestore, Promotion),
+    (Failover, ClusterRestore),
+    (Promotion, Failback, ClusterRestore),
+    (Failover, Failback, UnplannedFailback),
+    (ClusterRestore, Failover, UnplannedFailback),
+    (PromotionOfRestoredStandby, ClusterRestore, Failback),
+    (FailoverToRestoredStandby, FailbackToRestoredSite),
+    (Failover, ClusterRestore, Failback),
+]
 HISTORIES_PER_CLUSTER = 10
 
 
-def batches():
-    for index, route in enumerate(ROUTES):
-        seeds = [seed for seed in SEEDS if seed % len(ROUTES) == index]
+def batches(routes, variable, default):
+    selected = range(*map(int, os.environ.get(variable, default).split("..")))
+    for index, route in enumerate(routes):
+        seeds = [seed for seed in selected if seed % len(routes) == index]
         name = "-".join(path.__name__ for path in route)
         for start in range(0, len(seeds), HISTORIES_PER_CLUSTER):
             batch = seeds[start : start + HISTORIES_PER_CLUSTER]
             yield pytest.param(route, batch, id=f"{name}-{batch[0]}")
 
 
-@pytest.mark.parametrize(("route", "seeds"), list(batches()))
+@pytest.mark.parametrize(("route", "seeds"), list(batches(ROUTES, "TWIN_SEEDS", "0..5")))
 def test_the_target_behaves_like_a_twin_that_never_moved(experiment, route, seeds):
+    run(experiment, route, seeds, 40)
+
+
+@pytest.mark.parametrize(
+    ("route", "seeds"), list(batches(MIRROR_ROUTES, "TWIN_MIRROR_SEEDS", "0..4"))
+)
+def test_a_mirrored_site_behaves_like_a_twin_that_never_moved(experiment, route, seeds):
+    run(experiment, route, seeds, 16)
+
+
+def run(experiment, route, seeds, history_length):
     experiment.start(seeds)
     with experiment.comparing():
-        experiment.play_random("history", 40)
+        experiment.play_random("history", history_length)
         for path in route:
             experiment.move(path())
             experiment.play_random("continuation", 24 // len(route))

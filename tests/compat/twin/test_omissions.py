@@ -55,6 +55,7 @@ OMISSIONS = {
     "key-versions": drop_versions,
     "partitions": drop_partitions,
     "topic-configs": lambda tenant: topics.set_configs(tenant, "log", {"segment.bytes": None}),
+    "site-configs": lambda tenant: topics.set_configs(tenant, "log", {"durability": "replicated"}),
     "defaults": lambda tenant: tenant.site.set_defaults({"max.message.bytes": None}),
     "write-modes": lambda tenant: topics.set_mode(tenant, "table", read_only=False),
     "deleted-topics": drop_deleted_topic,
@@ -91,7 +92,10 @@ def test_leaving_out_any_carried_kind_is_noticed(experiment):
     experiment.move(LossyRestore())
     experiment.play("closing", script.CLOSING)
 
-    differences = experiment.differences()
+    # The omitted default changes the effective configs of every history.
+    differences = [
+        each for each in experiment.differences() if each.label != "topic-configs/effective"
+    ]
     noticed = {(difference.seed, kind_of(difference.label)) for difference in differences}
     assert set(enumerate(OMISSIONS)) - noticed == set()
     # All histories share the defaults.

@@ -21,6 +21,7 @@ CHANGES = {
     "durability": ["replicated"],
     "dedup.window.ms": ["3600000"],
 }
+SITE_PREFIXES = ("durability", "leader.", "min.insync.", "unclean.", "remote.", "local.retention.")
 SOURCE_CLUSTER = 2
 SOURCE_TOPIC = 3
 
@@ -40,6 +41,14 @@ def partitions(tenant, role):
 
 def own_configs(topic):
     return {entry.name: entry.value for entry in topic.configs if entry.source == SOURCE_TOPIC}
+
+
+def site_configs(configs):
+    return {name: value for name, value in configs.items() if name.startswith(SITE_PREFIXES)}
+
+
+def portable_configs(configs):
+    return {name: value for name, value in configs.items() if not name.startswith(SITE_PREFIXES)}
 
 
 def create_with(tenant, role, count, configs):
@@ -115,7 +124,15 @@ def upload(tenant, _rng, role):
 def inspect(tenant, _rng, role):
     topic = describe(tenant, role)
     tenant.observe("partitions", "count", len(topic.partitions))
-    tenant.observe("topic-configs", "own", own_configs(topic))
+    tenant.observe("site-configs", "own", site_configs(own_configs(topic)))
+    tenant.observe("topic-configs/own", "own", portable_configs(own_configs(topic)))
+    effective = {entry.name: entry.value for entry in topic.configs}
+    # This config has no effect, and a mirror reports that it leaves it out.
+    effective.pop("compression.type", None)
+    # Versions imply the index, which is listed only if it is set.
+    if effective.get("key.versions") == "true":
+        effective.setdefault("key.index", "true")
+    tenant.observe("topic-configs/effective", "effective", portable_configs(effective))
     inherited = (entry for entry in topic.configs if entry.source != SOURCE_TOPIC)
     tenant.observe("defaults", "inherited", {entry.name: entry.value for entry in inherited})
 

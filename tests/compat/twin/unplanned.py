@@ -116,5 +116,19 @@ class Tail:
         topics.upload(self._tenant, None, role)
 
 
+class MirroredTail(Tail):
+    """Late changes that race with a mirror. An upload does not bound their loss."""
+
+    def remove(self):
+        """Frees the names for the next tail."""
+        groups.delete(self._tenant, None, "late")
+        for role in ("late", "late.dlq"):
+            with suppress(Refused):
+                queues.delete(self._tenant, role)
+
+    def _upload(self, _name):
+        pass
+
+
 def _by_offset(log):
     return {stored.offset: value_of(stored.record) for stored in log}
