@@ -2,8 +2,10 @@
 //!
 //! A key has one source partition, so writing each partition's records in order keeps each key's
 //! order, for any new count. `placement` chooses the new partitions, `transfer` writes and verifies the
-//! records, `readers` moves the groups, and `subjects` gives the new topic its schemas.
+//! records, `readers` moves the groups, and `subjects` gives the new topic its schemas. `newest` handles
+//! the keys of a compacted topic that are in several partitions.
 
+mod newest;
 mod placement;
 mod readers;
 mod subjects;
@@ -19,6 +21,7 @@ use tidelog_client::{Client, Compression, Error};
 use tidelog_types::inventory;
 use tidelog_types::{Offset, TopicName};
 
+use self::newest::Newest;
 use self::placement::Placement;
 use self::readers::Readers;
 use self::transfer::Transfer;
@@ -47,6 +50,8 @@ pub(crate) async fn run(globals: &Globals, args: &CopyArgs) -> Result<ExitCode, 
     }
     let placement = Placement::choose(client, &source, args).await?;
     let mut readers = Readers::check(client, args).await?;
+    // A refusal must come before the source stops taking writes.
+    Newest::find(client, &source, &placement).await?;
     let shape =
         format!("{} by {}", plural(args.partitions.into(), "partition"), placement.hash.name());
     let mut records = None;
@@ -97,7 +102,9 @@ async fn copy(
 ) -> Result<(u64, Readers), Failure> {
     let target = &args.target;
     // More records may have arrived since the first check.
-    let readers = Readers::check(client, args).await?;
+    let mut readers = Readers::check(client, args).await?;
+    let newest = Newest::find(client, source, placement).await?;
+    readers.warnings.extend(newest.warning());
 
     if !exists(client, target, args.partitions).await? {
         destination::create_lenient(client, target, new_topic(source, args), &own_configs(source))
@@ -111,7 +118,9 @@ async fn copy(
         compression: args.compression.into(),
     };
     let counts = transfer
-        .run(&vec![Offset::ZERO; source.partitions.len()], &|record| placement.place(record))
+        .run(&vec![Offset::ZERO; source.partitions.len()], &|record| {
+            (!newest.supersedes(record)).then(|| placement.place(record)).transpose()
+        })
         .await?;
     subjects::copy(client, source, target).await?;
     readers.commit(client, target, &counts).await?;
@@ -140,7 +149,7 @@ pub(crate) async fn save_records(
     }
     let starts = Vec::from_iter(ranges.iter().map(|range| range.start));
     let transfer = Transfer { client, source, target, partitions, compression: Compression::Zstd };
-    transfer.run(&starts, &|record| Ok(record.partition)).await.map(drop)
+    transfer.run(&starts, &|record| Ok(Some(record.partition))).await.map(drop)
 }
 
 async fn exists(client: &Client, topic: &TopicName, partitions: u32) -> Result<bool, Failure> {

@@ -48,11 +48,9 @@ impl<'a> Placement<'a> {
             return Ok(PartitionId(record.partition.0 % self.args.partitions));
         };
         let key = hashed_part(self.source, key);
-        if !key.is_empty()
-            && self.hash.partition(key, self.source.partitions.len() as u32) != record.partition.0
-        {
+        if !self.is_placed(record) {
             // The sample has only recent keys. Older ones may predate added partitions.
-            if self.args.partitioner.is_none() {
+            if !self.allows_misplaced() {
                 let Consumed { partition, offset, .. } = record;
                 let message = format!(
                     "the key at offset {offset} of {}/{partition} was not placed by {}",
@@ -64,6 +62,20 @@ impl<'a> Placement<'a> {
             self.has_misplaced.set(true);
         }
         Ok(PartitionId(self.hash.partition(key, self.args.partitions)))
+    }
+
+    /// Whether the hash puts a record's key into the source partition that has it.
+    pub(super) fn is_placed(&self, record: &Consumed) -> bool {
+        let key = record.content.key.as_ref().map(|key| hashed_part(self.source, key));
+        key.is_none_or(|key| {
+            key.is_empty()
+                || self.hash.partition(key, self.source.partitions.len() as u32)
+                    == record.partition.0
+        })
+    }
+
+    pub(super) const fn allows_misplaced(&self) -> bool {
+        self.args.partitioner.is_some()
     }
 
     pub(super) fn warning(&self) -> Option<String> {

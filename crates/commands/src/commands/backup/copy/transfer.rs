@@ -23,8 +23,8 @@ use crate::terminal::record::{Consumed, Input};
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 const IN_FLIGHT_MAX: usize = 64 * 1024;
 
-/// Chooses a record's partition in the target.
-type Place<'a> = &'a dyn Fn(&Consumed) -> Result<PartitionId, Failure>;
+/// Chooses a record's partition in the target, or leaves the record out.
+type Place<'a> = &'a dyn Fn(&Consumed) -> Result<Option<PartitionId>, Failure>;
 
 #[derive(Debug)]
 pub(super) struct Transfer<'a> {
@@ -109,7 +109,8 @@ impl Transfer<'_> {
                     .await?;
             while let Some(record) = reader.recv().await? {
                 let mut record = consumed(record);
-                record.partition = place(&record)?;
+                let Some(partition) = place(&record)? else { continue };
+                record.partition = partition;
                 record.offset = next[record.partition.0 as usize];
                 next[record.partition.0 as usize] = record.offset.next();
                 if visit(&record).await? {

@@ -1,0 +1,114 @@
+//! Finds each key's newest value in a compacted topic that has gained partitions.
+//!
+//! Such a topic can have a key in several partitions. The copy has it in one, where compaction keeps the record
+//! that was copied last. So only the partition with the newest record is copied for that key.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
+use tidelog_client::admin::OffsetAt;
+use tidelog_client::admin::TopicDescription;
+use tidelog_client::{Client, Position};
+use tidelog_types::{PartitionId, Timestamp};
+
+use super::placement::Placement;
+use crate::commands::backup::stored;
+use crate::commands::consume::consumed;
+use crate::connection::offsets;
+use crate::terminal::Failure;
+use crate::terminal::record::Consumed;
+
+/// The partition to copy for each key that is in several. Keys are held as 128-bit hashes.
+#[derive(Debug, Default)]
+pub(super) struct Newest {
+    hashers: [RandomState; 2],
+    partitions: HashMap<[u64; 2], PartitionId>,
+}
+
+/// A key's last record in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Last {
+    timestamp: Timestamp,
+    /// Whether producers write the key to this partition now.
+    is_current: bool,
+    partition: PartitionId,
+    offset: u64,
+}
+
+impl Newest {
+    /// Reads a compacted topic once. Fails if a key's newest record is in doubt.
+    pub(super) async fn find(
+        client: &Client,
+        source: &TopicDescription,
+        placement: &Placement<'_>,
+    ) -> Result<Self, Failure> {
+        let mut newest = Self::default();
+        let is_compacted = source
+            .configs
+            .iter()
+            .any(|config| config.name == "cleanup.policy" && config.value.contains("compact"));
+        if !is_compacted || source.partitions.len() == 1 || !placement.allows_misplaced() {
+            return Ok(newest);
+        }
+        let partitions = stored::partitions(&source.name, source.partitions.len());
+        let ends = offsets::list(client, &partitions, OffsetAt::Latest).await?;
+        let mut reader = stored::reader(
+            client,
+            partitions
+                .into_iter()
+                .zip(ends)
+                .map(|(partition, end)| (partition, Position::Earliest, end)),
+        )
+        .await?;
+        let mut keys = HashMap::<_, Vec<Last>>::new();
+        while let Some(record) = reader.recv().await?.map(consumed) {
+            let Some(key) = newest.key_of(&record) else { continue };
+            let known = keys.entry(key).or_insert_with(|| Vec::with_capacity(1));
+            known.retain(|last| last.partition != record.partition);
+            known.push(Last {
+                timestamp: record.timestamp,
+                is_current: placement.is_placed(&record),
+                partition: record.partition,
+                offset: record.offset.0,
+            });
+        }
+        for (key, records) in keys.into_iter().filter(|(_, records)| records.len() > 1) {
+            newest.partitions.insert(key, choose(source, records)?);
+        }
+        Ok(newest)
+    }
+
+    /// Whether another partition has a newer record with the same key.
+    pub(super) fn supersedes(&self, record: &Consumed) -> bool {
+        !self.partitions.is_empty()
+            && self
+                .key_of(record)
+                .and_then(|key| self.partitions.get(&key))
+                .is_some_and(|newest| *newest != record.partition)
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        let count = self.partitions.len();
+        (count > 0).then(|| format!("keys in several partitions: {count}; each was copied only from the partition with its newest record"))
+    }
+
+    fn key_of(&self, record: &Consumed) -> Option<[u64; 2]> {
+        let key = record.content.key.as_ref()?;
+        Some(self.hashers.each_ref().map(|hasher| hasher.hash_one(key)))
+    }
+}
+
+/// Producers choose timestamps, so those count only if they agree with the key's current partition.
+fn choose(source: &TopicDescription, mut records: Vec<Last>) -> Result<PartitionId, Failure> {
+    records.sort();
+    let newest = records.pop().expect("the key is in several partitions");
+    let Some(rival) = records.iter().find(|other| {
+        !newest.is_current && (other.is_current || other.timestamp == newest.timestamp)
+    }) else {
+        return Ok(newest.partition);
+    };
+    let [first, second] = [*rival, newest]
+        .map(|last| format!("offset {} of {}/{}", last.offset, source.name, last.partition));
+    Err(Failure::new(format!("cannot tell which is the newest value of the key at {first} and at {second}"))
+        .next_step("check that --partitioner is the hash of the producers, or write the key's current value again"))
+}
