@@ -76,6 +76,8 @@ impl FeatureLevel {
     pub const ROUTES: Self = Self(23);
     /// The cluster claims its object store, and records how far its backup reaches.
     pub const BACKUPS: Self = Self(24);
+    /// Mirrors record what they have copied and left out, and a failover skips schema ids.
+    pub const FAILOVERS: Self = Self(25);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -105,7 +107,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 24] = [
+pub const FEATURES: [Feature; 25] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -225,6 +227,11 @@ pub const FEATURES: [Feature; 24] = [
         level: FeatureLevel::BACKUPS,
         name: "backups",
         allows: "guards against a wrong object store and older disks, and restores that detect missing uploads",
+    },
+    Feature {
+        level: FeatureLevel::FAILOVERS,
+        name: "failovers",
+        allows: "mirrors that remember what they copied and left out, and failovers that skip schema ids and rewind groups",
     },
 ];
 

@@ -142,3 +142,16 @@ impl DropReason {
         matches!(self, Self::Purged | Self::Skipped | Self::Deleted | Self::Compacted)
     }
 }
+
+/// The name of the queue with which `topic copy` marks the end of the records that it has written to `topic`.
+#[must_use]
+pub fn placeholder_name(topic: impl std::fmt::Display) -> String {
+    format!("copy-{topic}.placeholder")
+}
+
+/// Whether `name` is a [`placeholder_name`].
+#[must_use]
+pub fn is_placeholder_name(name: &str) -> bool {
+    let id = name.strip_prefix("copy-").and_then(|rest| rest.strip_suffix(".placeholder"));
+    id.is_some_and(|id| id.parse::<crate::TopicId>().is_ok())
+}

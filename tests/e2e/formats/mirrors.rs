@@ -37,7 +37,8 @@ impl Source {
 
 pub(super) async fn write(stage: &Stage, Source(source): &Source, name: &str) {
     let configs = "-c retention.ms=-1 -c segment.bytes=4096";
-    out(source, &format!("topic create {name} {name}.copy {configs}"), "");
+    out(source, &format!("topic create {name} {name}.copy {name}.own {configs}"), "");
+    out(stage, &format!("topic create {name}.own"), "");
     out(stage, &format!("mirror create {name} --topics {name}.*"), "");
     let mirror = stage.client().await.mirror(name);
     let await_log = async |start, end| {
@@ -60,12 +61,14 @@ pub(super) async fn write(stage: &Stage, Source(source): &Source, name: &str) {
     out(stage, &format!("topic mode {name} --read-only --yes"), "");
 }
 
-/// Checks what [`write`] has stored under both names.
-pub(super) fn check(stage: &Stage) {
+/// Checks what [`write`] has stored under both names. `expected` lists the topics of the sample.
+pub(super) fn check(stage: &Stage, expected: &str) {
     for name in [IN_SNAPSHOT, IN_LOG] {
         let status = out(stage, &format!("mirror status {name}"), "");
         assert!(status.contains(&format!("{name}\tread-only")), "{status}");
         assert!(status.contains(&format!("{name}.copy\tpaused")), "{status}");
+        let has_ledger = expected.contains(&format!("{name}.own"));
+        assert_eq!(status.contains(&format!("{name}.own is not copied")), has_ledger, "{status}");
         assert!(out(stage, &format!("topic config {name}"), "").contains("leader.racks\ta,b"));
         out(stage, &format!("topic mode {name} --writable --yes"), "");
         out(stage, &format!("produce {name}"), "new");

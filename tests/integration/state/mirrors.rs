@@ -1,7 +1,12 @@
 //! Mirrors and write modes in the metadata.
 
-use tidelog_state::metadata::{Command, Machine, MirrorChange, MirrorSettings, SecurityChange};
+use tidelog_state::metadata::{
+    Command, Ledger, Machine, MirrorChange, MirrorSettings, SchemaChange, Section, SecurityChange,
+    StoredSchema,
+};
 use tidelog_state::partition::WriteMode;
+use tidelog_state::queue::QueueId;
+use tidelog_types::schema::{SchemaFormat, SchemaId};
 use tidelog_types::{ErrorCode, FeatureLevel};
 
 use crate::bytes::survives_corruption;
@@ -109,4 +114,88 @@ fn the_commands_and_the_snapshot_keep_their_bytes() {
     check("bytes/metadata_commands_of_mirrors_v1.hex", &text);
     check("bytes/metadata_snapshot_v12.hex", &hex(&cluster.0.encode()));
     survives_corruption(&cluster.0.encode(), Machine::decode);
+}
+
+fn record(section: Section, key: &str) -> Command {
+    command(MirrorChange::Record(section, vec![(key.into(), Some(String::new()))]))
+}
+
+#[test]
+fn a_mirror_that_is_created_again_keeps_its_copies_but_no_consent() {
+    let mut cluster = Cluster::at(FeatureLevel::FAILOVERS);
+    for command in [
+        put(),
+        copy_user(),
+        record(Section::Groups, "billing"),
+        record(Section::Accepted, "group:jobs"),
+        command(MirrorChange::Delete),
+        put(),
+    ] {
+        cluster.apply(&command).unwrap();
+    }
+    assert!(cluster.0.mirrors().all()["old"].copied.user("shop").is_some());
+    assert!(cluster.0.ledger("old").has(Section::Groups, "billing"));
+    assert!(!cluster.0.ledger("old").has(Section::Accepted, "group:jobs"));
+}
+
+#[test]
+fn only_a_planned_promotion_continues_with_the_schema_ids_of_the_source() {
+    for (promotion, next_id) in
+        [(None, 100_008), (Some(promote(100)), 100_008), (Some(promote(0)), 8)]
+    {
+        let mut cluster = Cluster::at(FeatureLevel::FAILOVERS);
+        let mut settings = MirrorSettings::default();
+        settings.copies_schemas = true;
+        let setup = [
+            command(MirrorChange::Put(settings)),
+            create_topic(),
+            command(MirrorChange::ReserveSchemaIds(7)),
+        ];
+        setup.iter().chain(&promotion).for_each(|command| cluster.apply(command).unwrap());
+        let schema = StoredSchema::new(1, SchemaFormat::default(), "\"int\"".into(), Vec::new());
+        let change = SchemaChange::Register {
+            subject: "own".into(),
+            revision: 0,
+            schema,
+            id: None,
+            version: None,
+        };
+        cluster.apply(&Command::ChangeSchemas { change }).unwrap();
+        assert_eq!(cluster.0.schemas().id_of(1), Some(SchemaId(next_id)));
+    }
+}
+
+#[test]
+fn ledgers_need_their_feature_level_and_keep_their_bytes() {
+    let mut cluster = Cluster::at(FeatureLevel::FAILOVERS);
+    cluster.apply(&put()).unwrap();
+    let inherit = MirrorChange::Inherit {
+        source_cluster: "west".into(),
+        is_first: true,
+        changes: vec![SecurityChange::AddUser("shop".into())],
+    };
+    let others = [
+        MirrorChange::ReserveSchemaIds(7),
+        MirrorChange::DropQueue(QueueId::new(3)),
+        MirrorChange::MarkUsed(TOPIC),
+        inherit,
+    ];
+    let mut text = String::new();
+    for command in Section::ALL
+        .iter()
+        .map(|section| record(*section, &format!("{section:?}")))
+        .chain(others.map(command))
+    {
+        assert!(mirroring().0.permits(&command).is_err());
+        cluster.apply(&command).unwrap();
+        let bytes = command.encode();
+        assert_eq!(Command::decode(&bytes), Ok(command));
+        survives_corruption(&bytes, Command::decode);
+        text += &format!("{}\n", hex(&bytes));
+    }
+    check("bytes/metadata_commands_of_ledgers_v1.hex", &text);
+    check("bytes/metadata_snapshot_v16.hex", &hex(&cluster.0.encode()));
+    assert_eq!(Machine::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
+    survives_corruption(&cluster.0.encode(), Machine::decode);
+    survives_corruption(&cluster.0.ledger("old").encode(), Ledger::decode);
 }

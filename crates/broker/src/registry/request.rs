@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tidelog_core::Session;
+use tidelog_core::schemas::has_no_rules;
 use tidelog_core::schemas::{Deleted, Import, Problem};
 use tidelog_proto::v1;
 use tidelog_types::schema::SchemaId;
@@ -100,7 +101,7 @@ impl Request {
     /// The schema in the body.
     pub(super) fn schema(&self) -> Result<(v1::Schema, Import), Failure> {
         let body: Submitted = self.json()?;
-        if !is_empty(&body.rule_set) || !is_empty(&body.metadata) {
+        if !has_no_rules(&body.rule_set) || !has_no_rules(&body.metadata) {
             // Dropping them silently could turn off a rule, such as the encryption of a field.
             return Err(Problem::NotPermitted
                 .because("Tidelog does not support ruleSet or metadata: leave them empty")
@@ -123,23 +124,6 @@ impl Request {
             },
             import,
         ))
-    }
-}
-
-/// Whether a rule set or metadata has no content. Some clients always send their empty structure.
-pub(super) fn is_empty(value: &Value) -> bool {
-    let has_no_items = |member: &Value| match member {
-        Value::Null => true,
-        Value::Array(items) => items.is_empty(),
-        Value::Object(items) => items.is_empty(),
-        _ => false,
-    };
-    match value {
-        // `enableAt` only says where the rules run.
-        Value::Object(members) => {
-            members.iter().all(|(name, member)| name == "enableAt" || has_no_items(member))
-        }
-        _ => value.is_null(),
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use serde_json::{Value, json};
+use tidelog_core::schemas::has_no_rules;
 use tidelog_core::schemas::{Problem, Setting};
 use tidelog_types::schema::{Compatibility, RegistryMode, UnknownWord};
 
-use super::request::{Request, is_empty};
+use super::request::Request;
 use super::{Failure, Outcome, Reply};
 
 pub(super) async fn config(request: &Request) -> Outcome {
@@ -98,7 +99,7 @@ fn has_no_effect(name: &str, value: &Value) -> bool {
         "compatibilityPolicy" => value == "STRICT",
         "alias" | "aliasForDeks" | "compatibilityGroup" => value == "",
         "defaultMetadata" | "overrideMetadata" | "defaultRuleSet" | "overrideRuleSet" => {
-            is_empty(value)
+            has_no_rules(value)
         }
         _ => false,
     }

@@ -28,8 +28,10 @@ use tidelog_proto::v1::mirror_service_client::MirrorServiceClient;
 use tidelog_proto::v1::{self, MirrorAction};
 use tidelog_types::{Offset, TopicName, TopicPartition};
 
-pub use self::results::{Comparison, MirrorPreview, Promotion, Rejoin, RejoinedTopic};
-pub use self::status::{MirrorPartition, MirrorStatus, MirrorTopic};
+pub use self::results::{
+    Comparison, MirrorPreview, Promotion, Rejoin, RejoinedTopic, StateComparison,
+};
+pub use self::status::{MirrorPartition, MirrorStatus, MirrorTopic, Omission};
 use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, Timeouts, call};
 use crate::{Client, Error};
 
@@ -56,6 +58,8 @@ pub struct Mirror {
     cluster: Arc<Cluster>,
     name: String,
     validate_only: bool,
+    accepted: Vec<String>,
+    rewinds_groups: bool,
 }
 
 /// What a mirror copies besides records and topic configs.
@@ -116,7 +120,13 @@ impl Client {
     /// The mirror whose source is described by the file `NAME.toml` on the brokers.
     #[must_use]
     pub fn mirror(&self, name: impl Into<String>) -> Mirror {
-        Mirror { cluster: Arc::clone(self.cluster()), name: name.into(), validate_only: false }
+        Mirror {
+            cluster: Arc::clone(self.cluster()),
+            name: name.into(),
+            validate_only: false,
+            accepted: Vec::new(),
+            rewinds_groups: false,
+        }
     }
 
     /// Returns the status of all mirrors, sorted by name.
@@ -151,6 +161,27 @@ impl Mirror {
     #[must_use]
     pub fn dry_run(self, validate_only: bool) -> Self {
         Self { validate_only, ..self }
+    }
+
+    /// Makes a promotion or a failover consent to these [items](Omission::consent).
+    #[must_use]
+    pub fn accepting(self, items: Vec<String>) -> Self {
+        Self { accepted: items, ..self }
+    }
+
+    /// Makes a failover give the groups the offsets from when all copies were last complete, so that they
+    /// repeat input whose output has not arrived.
+    #[must_use]
+    pub fn rewind_groups(self, enabled: bool) -> Self {
+        Self { rewinds_groups: enabled, ..self }
+    }
+
+    /// Consents to [items](Omission::consent) ahead of a promotion.
+    ///
+    /// # Errors
+    /// If the mirror does not exist, or an item is malformed.
+    pub async fn accept(&self, items: Vec<String>) -> Result<(), Error> {
+        self.clone().accepting(items).change(MirrorAction::Accept).await.map(drop)
     }
 
     /// Checks the source, and starts copying from it.
@@ -209,11 +240,75 @@ impl Mirror {
         partition: &TopicPartition,
         offsets: Range<Offset>,
     ) -> Result<Comparison, Error> {
+        self.compare(
+            partition,
+            v1::VerifyMirrorRequest { offsets: Some(offsets.into()), ..Default::default() },
+        )
+        .await
+    }
+
+    /// Continues a comparison up to `end`. Unlike a new call of [`Mirror::verify`], it can tell whether
+    /// compaction explains the records that only one cluster has.
+    ///
+    /// # Errors
+    /// As for [`Mirror::verify`].
+    pub async fn verify_next(
+        &self,
+        partition: &TopicPartition,
+        previous: &Comparison,
+        end: Offset,
+    ) -> Result<Comparison, Error> {
+        let offsets = Some((previous.next..end).into());
+        self.compare(
+            partition,
+            v1::VerifyMirrorRequest {
+                offsets,
+                unexplained: previous.unexplained.clone(),
+                ..Default::default()
+            },
+        )
+        .await
+    }
+
+    /// Looks for records that have reached only the source since a partition's planned promotion.
+    ///
+    /// # Errors
+    /// As for [`Mirror::verify`].
+    pub async fn verify_promoted(&self, partition: &TopicPartition) -> Result<Comparison, Error> {
+        self.compare(
+            partition,
+            v1::VerifyMirrorRequest { after_promotion: true, ..Default::default() },
+        )
+        .await
+    }
+
+    /// Compares everything but the records with the source. A running mirror first copies what is due.
+    ///
+    /// # Errors
+    /// As for [`Mirror::verify`].
+    pub async fn verify_state(&self, topics: &[TopicName]) -> Result<StateComparison, Error> {
+        let request = v1::PromoteMirrorRequest {
+            name: self.name.clone(),
+            topics: topics.iter().map(TopicName::to_string).collect(),
+            // A broker of an earlier release ignores `compare`, and then only previews a failover.
+            failover_gap: Some(0),
+            validate_only: true,
+            compare: true,
+            ..Default::default()
+        };
+        request!(self.cluster, REMOTE, promote_mirror, request).map(StateComparison::from_proto)
+    }
+
+    async fn compare(
+        &self,
+        partition: &TopicPartition,
+        request: v1::VerifyMirrorRequest,
+    ) -> Result<Comparison, Error> {
         let request = v1::VerifyMirrorRequest {
             name: self.name.clone(),
             topic: partition.topic.to_string(),
             partition: partition.partition.0,
-            offsets: Some(offsets.into()),
+            ..request
         };
         request!(self.cluster, REMOTE, verify_mirror, request).map(Comparison::from_proto)
     }
@@ -267,6 +362,7 @@ impl Mirror {
         let request = v1::ChangeMirrorRequest {
             name: self.name.clone(),
             action: action.into(),
+            items: self.accepted.clone(),
             validate_only: self.validate_only,
         };
         request!(self.cluster, Duration::ZERO, change_mirror, request)?
@@ -286,6 +382,9 @@ impl Mirror {
             topics: topics.iter().map(TopicName::to_string).collect(),
             failover_gap,
             validate_only: self.validate_only,
+            accept: self.accepted.clone(),
+            rewind_groups: self.rewinds_groups && failover_gap.is_some(),
+            compare: false,
         };
         Promotion::from_proto(request!(
             self.cluster,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use tidelog_proto::v1;
 use tidelog_types::{Offset, TopicName};
 
-use super::{MirrorTopic, topic_name, unless_empty};
+use super::{MirrorTopic, Omission, topic_name, unless_empty};
 use crate::Error;
 
 /// What a new mirror copies.
@@ -57,6 +57,9 @@ pub struct Comparison {
     pub one_sided: u64,
     /// The first difference.
     pub difference: Option<String>,
+    /// The number of offsets that one cluster has deleted by retention or a trim.
+    pub uncompared: u64,
+    pub(super) unexplained: Vec<v1::OneSidedKey>,
 }
 
 impl Comparison {
@@ -66,7 +69,31 @@ impl Comparison {
             equal: wire.equal,
             one_sided: wire.one_sided,
             difference: unless_empty(wire.difference),
+            uncompared: wire.uncompared,
+            unexplained: wire.unexplained,
         }
+    }
+}
+
+/// The result of comparing everything but the records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StateComparison {
+    /// The kinds of state that the mirror copies. Empty for a finished mirror, which compares none.
+    pub compared: Vec<String>,
+    /// What differs, and what is left out on purpose.
+    pub left_out: Vec<Omission>,
+}
+
+impl StateComparison {
+    pub(super) fn from_proto(wire: v1::PromoteMirrorResponse) -> Self {
+        let left_out = wire
+            .left_out
+            .into_iter()
+            .filter(|_| !wire.compared.is_empty())
+            .map(Omission::from_proto)
+            .collect();
+        Self { compared: wire.compared, left_out }
     }
 }
 
@@ -80,6 +107,8 @@ pub struct Promotion {
     pub topics: Vec<MirrorTopic>,
     /// What the operator should know, such as groups that still run at the source.
     pub warnings: Vec<String>,
+    /// What is not copied. `warnings` includes it.
+    pub left_out: Vec<Omission>,
 }
 
 impl Promotion {
@@ -92,6 +121,7 @@ impl Promotion {
                 .map(MirrorTopic::from_proto)
                 .collect::<Result<_, _>>()?,
             warnings: wire.warnings,
+            left_out: wire.left_out.into_iter().map(Omission::from_proto).collect(),
         })
     }
 }
@@ -104,6 +134,8 @@ pub struct Rejoin {
     pub waiting_for: Option<String>,
     /// The topics, sorted by name.
     pub topics: Vec<RejoinedTopic>,
+    /// What stays behind or keeps its own settings.
+    pub warnings: Vec<String>,
 }
 
 impl Rejoin {
@@ -115,6 +147,7 @@ impl Rejoin {
                 .into_iter()
                 .map(RejoinedTopic::from_proto)
                 .collect::<Result<_, _>>()?,
+            warnings: wire.warnings,
         })
     }
 }
@@ -127,7 +160,8 @@ pub struct RejoinedTopic {
     pub name: TopicName,
     /// Why the topic cannot follow its copy. It then stays read-only.
     pub refusal: Option<String>,
-    /// For each partition in order, the offsets whose records the promoted cluster never got.
+    /// For each partition in order, the offsets whose records the promoted cluster never got. In a refused
+    /// topic, those that it may lack.
     pub uncopied: Vec<Range<Offset>>,
 }
 

@@ -31,6 +31,36 @@ pub struct MirrorStatus {
     pub notes: Vec<String>,
     /// How long ago all committed offsets were last copied, while the mirror runs.
     pub offsets_age: Option<Duration>,
+    /// What the last passes did not copy. `problems` and `notes` include it.
+    pub left_out: Vec<Omission>,
+}
+
+/// Something that a mirror does not copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Omission {
+    /// The name of its [kind of state](tidelog_types::inventory::Kind).
+    pub kind: String,
+    /// What it is, and why.
+    pub description: String,
+    /// The topic that it concerns, unless it concerns the whole mirror.
+    pub topic: Option<String>,
+    /// The item that an operator must still accept before a promotion or a failover.
+    pub consent: Option<String>,
+    /// Whether it makes `mirror verify` fail. Otherwise it follows from the mirror's settings or limits.
+    pub is_difference: bool,
+}
+
+impl Omission {
+    pub(super) fn from_proto(wire: v1::MirrorOmission) -> Self {
+        Self {
+            kind: wire.kind,
+            description: wire.description,
+            topic: unless_empty(wire.topic),
+            consent: unless_empty(wire.consent),
+            is_difference: wire.is_difference,
+        }
+    }
 }
 
 impl MirrorStatus {
@@ -48,6 +78,7 @@ impl MirrorStatus {
                 .collect::<Result<_, _>>()?,
             problems: wire.problems,
             notes: wire.notes,
+            left_out: wire.left_out.into_iter().map(Omission::from_proto).collect(),
             offsets_age: wire.offsets_age_ms.map(Duration::from_millis),
         })
     }

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use tidelog_auth::Credentials;
 use tidelog_raft::Connector;
 use tidelog_types::BrokerId;
 use tidelog_types::sync::MutexExt;
@@ -68,9 +67,9 @@ impl Peers {
     }
 
     /// Adds credentials to every call, for the client listeners of another cluster.
-    pub(crate) fn log_in(&mut self, user: &str, secret: &str) {
+    pub(crate) fn log_in(&mut self, authorization: &str) {
         let mut value: AsciiMetadataValue =
-            Credentials::basic_header(user, secret).parse().expect("base64 is valid in a header");
+            authorization.parse().expect("credentials are printable ASCII");
         value.set_sensitive(true);
         self.headers.insert("authorization", value);
     }

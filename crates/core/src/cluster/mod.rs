@@ -32,8 +32,9 @@ use std::time::Duration;
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
 use tidelog_state::metadata::{Broker, Machine, Software};
+use tidelog_state::partition::CompactionPolicy;
 use tidelog_types::opaque::Opaque;
-use tidelog_types::{BrokerId, ErrorCode, NodeId, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, NodeId, Offset, PartitionId, RaftGroupId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
@@ -79,6 +80,9 @@ pub(crate) struct Cluster {
     pub(crate) reopen: Notify,
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
     pub(crate) down_brokers: Opaque<watch::Sender<Option<DownBrokers>>>,
+    /// For each copy that this broker has led: the offset below which its source has confirmed a policy.
+    pub(crate) cleanable:
+        std::sync::Mutex<BTreeMap<RaftGroupId, (Offset, Option<CompactionPolicy>)>>,
     /// When this broker noticed that each unreachable broker was down.
     down_since: watch::Sender<BTreeMap<BrokerId, Instant>>,
     machine: Opaque<watch::Receiver<Arc<Machine>>>,
@@ -107,6 +111,7 @@ impl Cluster {
         let initial = core.config.initial_brokers.iter();
         Arc::new(Self {
             me: identity.node(),
+            cleanable: std::sync::Mutex::default(),
             id: identity.cluster_id.clone(),
             node,
             limits: Arc::clone(&core.limits),

@@ -1,15 +1,19 @@
 //! One mirror together with its source, as a task or a call uses it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_kafka::Call;
+use tidelog_proto::v1::{ExportToMirrorRequest, ExportToMirrorResponse};
 use tidelog_state::metadata::{
-    Command, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables,
+    Command, Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section,
 };
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{Offset, TopicId};
 use tokio::time::Instant;
 
-use super::source::{Layout, Source, failed};
+use super::ledger::{self, Entries};
+use super::source::{Bound, Layout, Source, failed, list_offsets};
 use crate::cluster::{Cluster, rejected};
 use crate::{Core, Error, limits};
 
@@ -80,6 +84,72 @@ impl Link {
         self.source.call(&self.core, address, request).await
     }
 
+    /// The high watermarks of the source's `topics`, by partition.
+    pub(super) async fn ends(
+        &self,
+        layout: &Layout,
+        topics: Vec<String>,
+    ) -> BTreeMap<String, Vec<Result<Offset, Error>>> {
+        let mut ends = BTreeMap::<_, Vec<_>>::new();
+        let mut by_broker = BTreeMap::<_, Vec<_>>::new();
+        for name in &topics {
+            for number in
+                0..layout.topics.get(name).map_or(0, |topic| topic.partitions.len()).max(1)
+            {
+                let queued = layout.locate(name, 0, number as u32).map(|at| {
+                    by_broker.entry(at.address.clone()).or_default().push((at, name, number))
+                });
+                ends.entry(name.clone()).or_default().push(queued.map(|()| Offset::ZERO));
+            }
+        }
+        for (address, partitions) in by_broker {
+            let located = Vec::from_iter(partitions.iter().map(|(at, ..)| at));
+            let list = async {
+                let mut connection = self.source.connect(&self.core, &address).await?;
+                let listed = list_offsets(&mut connection, &located, Bound::HighWatermark).await?;
+                self.source.release(connection);
+                Ok(listed)
+            };
+            let listed = Box::pin(list)
+                .await
+                .unwrap_or_else(|error: Error| vec![Err(error); partitions.len()]);
+            for ((_, name, number), end) in partitions.into_iter().zip(listed) {
+                ends.get_mut(name).expect("each topic has an entry")[number] = end;
+            }
+        }
+        ends
+    }
+
+    /// Asks a Tidelog source for what Kafka's protocol lacks.
+    pub(super) async fn export(
+        &self,
+        request: ExportToMirrorRequest,
+    ) -> Result<ExportToMirrorResponse, Error> {
+        let exported = Box::pin(self.source.native()?.call(&request)).await?;
+        self.check_cluster(&exported.cluster_id).map(|()| exported)
+    }
+
+    pub(super) fn is_native(&self) -> bool {
+        self.source.native().is_ok()
+    }
+
+    /// Whether this mirror copies a topic now.
+    pub(super) fn copies(&self, topic: TopicId) -> bool {
+        self.cluster
+            .machine()
+            .mirrors()
+            .copying(topic)
+            .is_some_and(|(mirror, _)| *mirror == self.name)
+    }
+
+    pub(super) fn ledger(&self) -> Ledger {
+        ledger::read(&self.core, &self.cluster, &self.name)
+    }
+
+    pub(super) async fn record(&self, section: Section, entries: Entries) -> Result<(), Error> {
+        ledger::record(&self.core, &self.cluster, &self.name, section, entries).await
+    }
+
     pub(super) async fn change(&self, change: MirrorChange) -> Result<(), Error> {
         self::change(&self.cluster, &self.name, change).await
     }
@@ -99,6 +169,7 @@ pub(super) async fn change(
 
 /// Previews a command first, because the metadata log stores rejected commands too.
 pub(super) async fn propose(cluster: &Cluster, command: &Command) -> Result<(), Error> {
+    cluster.machine().permits(command).map_err(rejected)?;
     cluster
         .machine()
         .dry_run(command, cluster.node.now())

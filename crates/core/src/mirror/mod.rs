@@ -9,6 +9,7 @@
 //! | `source` | reads a source's file, and talks to its brokers and its registry |
 //! | `records` | copies the partitions that this broker leads |
 //! | `sync` | the controller's job: topics, configs, schemas, users, ACLs, offsets and queues |
+//! | `ledger`, `omissions` | remember what that job has copied and left out |
 //! | `modes` | commits the metadata's write modes to the partitions' logs |
 //! | `supervisor` | starts and stops the tasks of those three |
 //! | `status`, `health` | collect what the leaders and the controller know |
@@ -18,12 +19,16 @@
 //!
 //! - A record is written at its source offset or not at all.
 //! - No producer id, transaction or leader epoch of the source enters this cluster.
+//! - State that the inventory marks as carried is copied, or listed as an omission.
+//! - A copy allows nothing that its source denies, unless an operator has accepted that.
 //! - Everything that a source sends is untrusted, and bounded in size and time.
 
 pub(crate) mod calls;
 pub(crate) mod health;
+mod ledger;
 mod link;
 mod modes;
+mod omissions;
 mod records;
 mod source;
 pub(crate) mod status;
@@ -34,6 +39,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tidelog_raft::Throttle;
+use tidelog_state::metadata::Ledger;
 use tidelog_types::RaftGroupId;
 use tokio::sync::Semaphore;
 
@@ -54,6 +60,8 @@ pub(crate) struct MirrorRuntime {
     observations: Mutex<BTreeMap<RaftGroupId, Observation>>,
     /// On the controller: the state of each running mirror's job.
     jobs: Mutex<BTreeMap<String, Arc<Job>>>,
+    /// On the controller: the ledgers, until the feature level lets the metadata have them.
+    ledgers: Mutex<BTreeMap<String, Ledger>>,
     /// Has one permit for each byte of the sources' responses that may be in memory.
     memory: Arc<Semaphore>,
     throttle: Option<Throttle>,
@@ -66,6 +74,7 @@ impl MirrorRuntime {
             sources: Mutex::default(),
             observations: Mutex::default(),
             jobs: Mutex::default(),
+            ledgers: Mutex::default(),
             memory: Arc::new(Semaphore::new(limits::MIRROR_BYTES_MAX)),
             throttle: Throttle::new(config.rate_max.0),
             fetched_bytes: Counter::default(),

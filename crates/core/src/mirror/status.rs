@@ -11,6 +11,8 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{Instant, sleep};
 
+use super::ledger;
+use super::omissions::Omission;
 use crate::Core;
 use crate::cluster::Cluster;
 use crate::cluster::hosted::can_serve;
@@ -24,6 +26,7 @@ const FRESH_MS: u64 = 2_000;
 
 pub(super) const PROMOTED: &str = "promoted";
 pub(super) const PROMOTING: &str = "promoting";
+pub(super) const READ_ONLY: &str = "read-only";
 pub(super) const STOPPED: &str = "stopped";
 
 /// This broker's part of the status: the partitions that it leads and, on the controller, the state of
@@ -44,8 +47,14 @@ pub(crate) fn local(core: &Core, cluster: &Cluster, name: &str, topics: &[TopicI
         }
     };
     let job = core.mirrors.jobs.locked().get(name).cloned();
+    let is_controller = cluster.controller() == Some(cluster.me);
+    let omissions =
+        if is_controller { Omission::all(&ledger::read(core, cluster, name)) } else { Vec::new() };
+    let notes = omissions.iter().filter(|omission| job.is_none() || !omission.is_problem());
     v1::Mirror {
         topics: topics.iter().map(topic).collect(),
+        notes: notes.map(Omission::text).collect(),
+        left_out: omissions.into_iter().map(Omission::into_proto).collect(),
         ..job.map(|job| job.status()).unwrap_or_default()
     }
 }
@@ -71,6 +80,7 @@ pub(super) async fn survey(
     for report in others.chain([own]) {
         mirror.problems.extend(report.problems);
         mirror.notes.extend(report.notes);
+        mirror.left_out.extend(report.left_out);
         mirror.offsets_age_ms = mirror.offsets_age_ms.or(report.offsets_age_ms);
         reported
             .iter_mut()
@@ -184,7 +194,7 @@ fn of_topic(machine: &Machine, topic: &Topic, reported: Vec<MirrorPartition>) ->
         Some((_, mirror)) if mirror.is_paused => "paused",
         Some(_) if worst.is_some() => "waiting",
         Some(_) => "copying",
-        None if mode.mode == WriteMode::ReadOnly => "read-only",
+        None if mode.mode == WriteMode::ReadOnly => READ_ONLY,
         None if partitions.iter().any(|partition| partition.revision < mode.revision) => PROMOTING,
         None => PROMOTED,
     };

@@ -1,13 +1,13 @@
-//! HTTP GET requests with limits on their time and size. Redirects are not followed.
+//! HTTP requests with limits on their time and size. Redirects are not followed.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{HOST, USER_AGENT};
 use hyper::http::uri::Authority;
-use hyper::{HeaderMap, Request, StatusCode};
+use hyper::{HeaderMap, Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tidelog_raft::Connector;
 use tokio::time::timeout;
@@ -25,7 +25,7 @@ pub(crate) struct HttpClient {
     dialer: Dialer,
     authority: Authority,
     body_bytes_max: usize,
-    sender: Option<SendRequest<Empty<Bytes>>>,
+    sender: Option<SendRequest<Full<Bytes>>>,
 }
 
 impl HttpClient {
@@ -45,17 +45,30 @@ impl HttpClient {
         path: &str,
         headers: HeaderMap,
     ) -> Result<(StatusCode, Bytes), Failure> {
-        let mut request = Request::get(path)
+        self.request(Method::GET, path, headers, Bytes::new()).await
+    }
+
+    /// Like [`HttpClient::get`], with any method and a body.
+    pub(crate) async fn request(
+        &mut self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), Failure> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
             .header(HOST, self.authority.as_str())
             .header(USER_AGENT, "tidelog")
-            .body(Empty::new())?;
+            .body(Full::new(body))?;
         request.headers_mut().extend(headers);
         timeout(TIMEOUT, Box::pin(self.send(request))).await.map_err(|_| "the request timed out")?
     }
 
     async fn send(
         &mut self,
-        request: Request<Empty<Bytes>>,
+        request: Request<Full<Bytes>>,
     ) -> Result<(StatusCode, Bytes), Failure> {
         let mut sender = self.connect().await?;
         let (head, body) = sender.send_request(request).await?.into_parts();
@@ -64,7 +77,7 @@ impl HttpClient {
         Ok((head.status, body))
     }
 
-    async fn connect(&mut self) -> Result<SendRequest<Empty<Bytes>>, Failure> {
+    async fn connect(&mut self) -> Result<SendRequest<Full<Bytes>>, Failure> {
         if let Some(mut sender) = self.sender.take()
             && sender.ready().await.is_ok()
         {

@@ -25,6 +25,7 @@ pub(crate) mod health;
 pub(crate) mod leader;
 mod names;
 mod owners;
+pub(crate) mod reach;
 pub(crate) mod relay;
 pub(crate) mod rights;
 
@@ -60,7 +61,7 @@ use crate::tasks::Mailboxes;
 pub(crate) struct QueueRuntime {
     dispatchers: Mailboxes<RaftGroupId, leader::Job>,
     /// Wakes the dispatchers of a topic when its metadata changes.
-    topic_changes: tidelog_raft::Signals<tidelog_types::TopicId>,
+    pub(crate) topic_changes: tidelog_raft::Signals<tidelog_types::TopicId>,
     publishers: Mailboxes<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
     /// The connections that may own exclusive queues.
     owners: Mutex<BTreeSet<u64>>,

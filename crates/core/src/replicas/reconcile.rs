@@ -23,7 +23,9 @@ use tidelog_state::metadata::{Command, Machine, Partition, TopicState};
 use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::Tables;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{LogIndex, NodeId, PartitionId, RaftGroupId, TopicId, TopicName, canary};
+use tidelog_types::{
+    LogIndex, NodeId, Offset, PartitionId, RaftGroupId, TopicId, TopicName, canary,
+};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
@@ -182,12 +184,7 @@ fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionCo
     let is_frozen =
         machine.mirrors().mode(group.topic).is_some_and(|mode| mode.mode == WriteMode::ReadOnly)
             || machine.refuse_restoring(group.topic).is_err();
-    // A mirror follows its source's log start instead.
-    let retains = !is_frozen
-        && machine
-            .mirrors()
-            .copying(group.topic)
-            .is_none_or(|(_, mirror)| mirror.settings.has_own_retention);
+    let retains = !is_frozen && !machine.follows_log_start(group.topic);
     Some(PartitionConfig {
         segment_bytes: config.segment_bytes,
         retention: config.retention.filter(|_| retains),
@@ -227,6 +224,19 @@ impl Configs for LatestConfigs {
 
     fn topic_retention(&self, group: RaftGroupId) -> Option<Duration> {
         self.0.upgrade()?.machine().topic_config(group.topic)?.retention
+    }
+
+    fn cleanable_end(&self, group: RaftGroupId) -> Option<Offset> {
+        let cluster = self.0.upgrade()?;
+        let machine = cluster.machine();
+        machine.mirrors().copying(group.topic)?;
+        let policy = machine.topic_config(group.topic)?.compaction;
+        let confirmed = cluster.cleanable.locked().get(&group).copied();
+        Some(
+            confirmed
+                .filter(|(_, confirmed)| *confirmed == policy)
+                .map_or(Offset::ZERO, |(end, _)| end),
+        )
     }
 
     fn awaits_queue(&self, group: RaftGroupId, tables: &Tables) -> bool {

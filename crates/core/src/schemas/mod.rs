@@ -22,6 +22,7 @@ pub(crate) mod native;
 mod parsed;
 mod read;
 mod register;
+mod rules;
 pub(crate) mod validation;
 
 use std::sync::Arc;
@@ -35,6 +36,7 @@ pub use self::error::{Problem, RegistryError};
 pub(crate) use self::parsed::ParsedSchemas;
 pub use self::read::Deleted;
 pub use self::register::Import;
+pub use self::rules::has_no_rules;
 use crate::Session;
 use crate::auth::{Operation, Resource};
 

@@ -150,6 +150,21 @@ impl Registry<'_> {
             .await
     }
 
+    /// Whether [`Registry::copy`] has nothing to do.
+    pub(crate) async fn has_copy(
+        &self,
+        subject: &str,
+        schema: &v1::Schema,
+        id: SchemaId,
+        number: u32,
+    ) -> Result<bool, RegistryError> {
+        self.authorize(Operation::Write, subject)?;
+        Ok(matches!(
+            self.plan_copy(self.tables()?, subject, schema, id, number).await?,
+            Outcome::Done(())
+        ))
+    }
+
     async fn plan_copy(
         &self,
         tables: Arc<SchemaTables>,

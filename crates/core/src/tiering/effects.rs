@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_raft::Partition;
-use tidelog_state::metadata::{Destination, Machine, TierMode};
+use tidelog_state::metadata::{Machine, TierMode};
 use tidelog_state::queue::{DeadLetterTarget, Queue, Tables};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicId};
@@ -25,7 +25,9 @@ use super::worker::{Shared, Worker};
 use super::{StoreError, failed};
 use crate::Core;
 use crate::cluster::Cluster;
-use crate::queues::rights::named_queue;
+use crate::queues::reach::dead_letter_topics;
+
+const TASK: &str = "upload of dead letters";
 
 /// How long one step of a redrive waits for the store.
 const REDRIVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -57,10 +59,16 @@ impl Worker {
         let mut cleared_at: Option<Instant> = None;
         let mut failures = 0;
         loop {
+            if !self.has_effects() {
+                let mut changes = self.cx.core.queues.topic_changes.subscribe(self.group().topic);
+                self.shared.cleared.locked().take();
+                self.shared.leader_problems.record(TASK, Ok(()));
+                while !self.has_effects() && changes.changed().await.is_ok() {}
+            }
             self.pause(failures).await;
             if cleared_at.is_none_or(|time| time.elapsed() >= self.policy().upload_interval) {
                 let cleared = clear(&self.cx, &self.partition, &self.shared).await;
-                let cleared = self.shared.leader_problems.record("upload of dead letters", cleared);
+                let cleared = self.shared.leader_problems.record(TASK, cleared);
                 cleared_at = cleared.map(|()| Instant::now());
                 failures = cleared.map_or(failures + 1, |()| 0);
             }
@@ -87,7 +95,10 @@ pub(super) fn clear<'a>(
             capture.queues.revision() != archive.queues_revision && is_uploading(&machine, topic);
         if has_progress || archive.manifest.is_some() && capture.log_start > archive.extent.start {
             let mut topics = BTreeSet::from_iter(
-                machine.queues().on_topic(topic).flat_map(|queue| targets(&machine, queue)),
+                machine
+                    .queues()
+                    .on_topic(topic)
+                    .flat_map(|queue| dead_letter_topics(&machine, queue)),
             );
             topics.retain(|topic| is_uploading(&machine, *topic));
             flush_topics(cx, topics, Contents::Records).await?;
@@ -115,7 +126,7 @@ pub(crate) async fn upload_redriven(core: &Arc<Core>, cluster: &Arc<Cluster>, to
 
 /// Whether a queue's dead letters may be in a topic that does not upload them.
 pub(super) fn has_unsaved_letters(machine: &Machine, queue: &Queue) -> bool {
-    targets(machine, queue).into_iter().any(|topic| !is_uploading(machine, topic))
+    dead_letter_topics(machine, queue).into_iter().any(|topic| !is_uploading(machine, topic))
 }
 
 fn has_effects(machine: &Machine, topic: TopicId) -> bool {
@@ -127,37 +138,4 @@ fn has_effects(machine: &Machine, topic: TopicId) -> bool {
 
 fn is_uploading(machine: &Machine, topic: TopicId) -> bool {
     machine.tier_policy(topic).mode == TierMode::On
-}
-
-/// The topics that a queue's dead letters can reach with any routing key, except those of exclusive queues.
-fn targets(machine: &Machine, from: &Queue) -> BTreeSet<TopicId> {
-    let tables = machine.queues();
-    let target = &from.settings.dead_letter;
-    let (mut queues, mut exchanges) = match (named_queue(target), target) {
-        (Some(name), _) => (Vec::from_iter(tables.named(&from.name.sibling(name))), Vec::new()),
-        (None, DeadLetterTarget::Exchange(name, _)) => (Vec::new(), vec![name.clone()]),
-        _ => return BTreeSet::new(),
-    };
-    let mut seen = BTreeSet::new();
-    while let Some(name) = exchanges.pop() {
-        let name = from.name.sibling(&name);
-        if !seen.insert(name.clone()) {
-            continue;
-        }
-        if name.name.is_empty() {
-            queues.extend(
-                tables.from_name(&name).take_while(|queue| queue.name.namespace == name.namespace),
-            );
-        }
-        let Some(exchange) = tables.exchange(&name) else { continue };
-        exchanges.extend(exchange.alternate.clone());
-        for binding in &exchange.bindings {
-            match &binding.destination {
-                Destination::Queue(id) => queues.extend(tables.get(*id)),
-                Destination::Exchange(next) => exchanges.push(next.clone()),
-                _ => {}
-            }
-        }
-    }
-    queues.into_iter().filter(|queue| queue.owner.is_none()).map(|queue| queue.topic).collect()
 }

@@ -1106,6 +1106,15 @@ pub struct CopyOffsetsRequest {
     /// The offsets. Those of topics that are not mirrors are ignored.
     #[prost(message, repeated, tag = "2")]
     pub offsets: ::prost::alloc::vec::Vec<CopiedOffset>,
+    /// The partitions whose offsets the source has deleted.
+    #[prost(message, repeated, tag = "3")]
+    pub deleted: ::prost::alloc::vec::Vec<CopiedOffset>,
+    /// Whether to change nothing.
+    #[prost(bool, tag = "4")]
+    pub validate_only: bool,
+    /// After a failover: only lower offsets, in topics that are no longer mirrors.
+    #[prost(bool, tag = "5")]
+    pub rewinds: bool,
 }
 /// CopiedOffset is a committed offset of a mirror's source.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1122,13 +1131,23 @@ pub struct CopiedOffset {
     /// The text that was committed with it.
     #[prost(string, tag = "4")]
     pub metadata: ::prost::alloc::string::String,
+    /// For a rewind: the end of the failover's gap. A group that is beyond it has read new records.
+    #[prost(uint64, tag = "5")]
+    pub writable_from: u64,
 }
 /// CopyOffsetsResponse tells whether the group is in use in this cluster.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CopyOffsetsResponse {
     /// Why some offsets were not stored. Empty if all were.
     #[prost(string, tag = "1")]
     pub skipped: ::prost::alloc::string::String,
+    /// The group's offsets before the call, without their metadata. Those that a client has committed on a
+    /// copy are left out.
+    #[prost(message, repeated, tag = "2")]
+    pub followed: ::prost::alloc::vec::Vec<CopiedOffset>,
+    /// The number of offsets that differed.
+    #[prost(uint32, tag = "3")]
+    pub changes: u32,
 }
 /// ReportRemoteRequest selects topics.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

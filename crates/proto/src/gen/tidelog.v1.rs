@@ -11797,6 +11797,28 @@ pub struct Mirror {
     /// How long ago all committed offsets were last copied. A new controller counts from its start.
     #[prost(uint64, optional, tag = "8")]
     pub offsets_age_ms: ::core::option::Option<u64>,
+    /// What the last passes did not copy. `problems` and `notes` include it.
+    #[prost(message, repeated, tag = "9")]
+    pub left_out: ::prost::alloc::vec::Vec<MirrorOmission>,
+}
+/// MirrorOmission is something that a mirror does not copy.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MirrorOmission {
+    /// The kind of state, as docs/inventory.md names it.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// What it is, and why.
+    #[prost(string, tag = "2")]
+    pub description: ::prost::alloc::string::String,
+    /// The topic that it concerns. Empty if it concerns the whole mirror.
+    #[prost(string, tag = "3")]
+    pub topic: ::prost::alloc::string::String,
+    /// The item that an operator must accept before a promotion. Empty if there is none, or it was accepted.
+    #[prost(string, tag = "4")]
+    pub consent: ::prost::alloc::string::String,
+    /// Whether it makes `mirror verify` fail. Otherwise it follows from the mirror's settings or limits.
+    #[prost(bool, tag = "5")]
+    pub is_difference: bool,
 }
 /// MirrorTopic is the status of a topic.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11881,6 +11903,9 @@ pub struct ChangeMirrorRequest {
     /// Whether to change nothing.
     #[prost(bool, tag = "3")]
     pub validate_only: bool,
+    /// The items to accept.
+    #[prost(string, repeated, tag = "4")]
+    pub items: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// ChangeMirrorResponse lists the affected topics.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11890,7 +11915,7 @@ pub struct ChangeMirrorResponse {
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// VerifyMirrorRequest names the records to compare.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VerifyMirrorRequest {
     /// The mirror.
     #[prost(string, tag = "1")]
@@ -11904,9 +11929,19 @@ pub struct VerifyMirrorRequest {
     /// The offsets. Those that either cluster has deleted by retention are skipped.
     #[prost(message, optional, tag = "4")]
     pub offsets: ::core::option::Option<OffsetRange>,
+    /// Those of the previous response for this partition.
+    #[prost(message, repeated, tag = "5")]
+    pub unexplained: ::prost::alloc::vec::Vec<OneSidedKey>,
+    /// For a promoted topic: look for records that reached only the source, instead of at `offsets`.
+    #[prost(bool, tag = "6")]
+    pub after_promotion: bool,
+    /// For a rejoin: the id of the promoted topic. The call then compares the last records below the end of
+    /// `offsets`, and the mirror need not exist.
+    #[prost(string, tag = "7")]
+    pub promoted_topic_id: ::prost::alloc::string::String,
 }
 /// VerifyMirrorResponse is the result for the offsets below `next_offset`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VerifyMirrorResponse {
     /// Where to continue.
     #[prost(int64, tag = "1")]
@@ -11920,6 +11955,22 @@ pub struct VerifyMirrorResponse {
     /// The first difference, which ends the comparison. Empty if there is none.
     #[prost(string, tag = "4")]
     pub difference: ::prost::alloc::string::String,
+    /// The number of offsets that one cluster has deleted by retention or a trim.
+    #[prost(uint64, tag = "5")]
+    pub uncompared: u64,
+    /// The one-sided records that no later record of their key has explained yet.
+    #[prost(message, repeated, tag = "6")]
+    pub unexplained: ::prost::alloc::vec::Vec<OneSidedKey>,
+}
+/// OneSidedKey is a record that only one cluster has.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OneSidedKey {
+    /// A hash of its key.
+    #[prost(fixed64, tag = "1")]
+    pub key_hash: u64,
+    /// Its offset.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
 }
 /// PromoteMirrorRequest names the topics to promote.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11937,6 +11988,16 @@ pub struct PromoteMirrorRequest {
     /// Whether to change nothing.
     #[prost(bool, tag = "4")]
     pub validate_only: bool,
+    /// The items to accept. Without consent to all that need it, the call fails with POLICY_VIOLATION.
+    #[prost(string, repeated, tag = "5")]
+    pub accept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For a failover: give the groups the offsets from when all copies were last complete.
+    #[prost(bool, tag = "6")]
+    pub rewind_groups: bool,
+    /// With `validate_only`: compare everything but the records with the source. A running mirror first
+    /// copies what is due.
+    #[prost(bool, tag = "7")]
+    pub compare: bool,
 }
 /// PromoteMirrorResponse tells how far a promotion is.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11950,6 +12011,12 @@ pub struct PromoteMirrorResponse {
     /// What the operator should know, such as groups that still run at the source.
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What is not copied.
+    #[prost(message, repeated, tag = "4")]
+    pub left_out: ::prost::alloc::vec::Vec<MirrorOmission>,
+    /// The kinds of state that `compare` has covered.
+    #[prost(string, repeated, tag = "5")]
+    pub compared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// RejoinMirrorRequest names the topics that follow the promoted cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11973,6 +12040,9 @@ pub struct RejoinMirrorResponse {
     /// The topics.
     #[prost(message, repeated, tag = "2")]
     pub topics: ::prost::alloc::vec::Vec<RejoinedTopic>,
+    /// What stays behind or keeps its own settings.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// RejoinedTopic is the result for one topic.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11983,7 +12053,8 @@ pub struct RejoinedTopic {
     /// Why the topic cannot follow its copy. It then stays read-only. Empty if it can.
     #[prost(string, tag = "2")]
     pub refusal: ::prost::alloc::string::String,
-    /// For each partition in order, the offsets whose records the promoted cluster never got.
+    /// For each partition in order, the offsets whose records the promoted cluster never got. In a refused
+    /// topic, those that it may lack.
     #[prost(message, repeated, tag = "3")]
     pub uncopied: ::prost::alloc::vec::Vec<OffsetRange>,
 }
@@ -12016,6 +12087,12 @@ pub struct ExportToMirrorRequest {
     /// The name of one of this cluster's mirrors, for `copied`. That needs the same as `users`.
     #[prost(string, tag = "2")]
     pub copied_by: ::prost::alloc::string::String,
+    /// Whether to include `topology`.
+    #[prost(bool, tag = "3")]
+    pub topology: bool,
+    /// The name of one of this cluster's mirrors, for `ledger`. That needs Alter on the cluster.
+    #[prost(string, tag = "4")]
+    pub ledger_of: ::prost::alloc::string::String,
 }
 /// ExportToMirrorResponse is for another Tidelog broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -12035,6 +12112,15 @@ pub struct ExportToMirrorResponse {
     /// The topics of exclusive and auto-delete queues, which end with their consumers.
     #[prost(string, repeated, tag = "5")]
     pub temporary_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The exchanges, share group configs and used topics that the caller may describe, as JSON.
+    #[prost(string, tag = "6")]
+    pub topology: ::prost::alloc::string::String,
+    /// The highest schema id that was used or skipped.
+    #[prost(uint32, tag = "7")]
+    pub last_schema_id: u32,
+    /// The groups, queues, exchanges and schemas that the mirror `ledger_of` has copied.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub ledger: ::prost::bytes::Bytes,
 }
 /// ExportedQueue names a queue for QueueBackupService.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -12045,8 +12131,14 @@ pub struct ExportedQueue {
     /// Name of its topic.
     #[prost(string, tag = "2")]
     pub topic: ::prost::alloc::string::String,
+    /// Whether the topic's `queue.protection` does not cover it.
+    #[prost(bool, tag = "3")]
+    pub is_guest: bool,
+    /// Its id. Earlier releases send 0.
+    #[prost(uint64, tag = "4")]
+    pub id: u64,
 }
-/// MirrorAction is a change that needs no arguments.
+/// MirrorAction is a change to a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum MirrorAction {
@@ -12058,6 +12150,8 @@ pub enum MirrorAction {
     Resume = 2,
     /// Delete the mirror. Its unpromoted topics keep their records, and stay read-only.
     Delete = 3,
+    /// Consent to `items`. It needs the feature level `failovers`.
+    Accept = 4,
 }
 impl MirrorAction {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -12070,6 +12164,7 @@ impl MirrorAction {
             Self::Pause => "MIRROR_ACTION_PAUSE",
             Self::Resume => "MIRROR_ACTION_RESUME",
             Self::Delete => "MIRROR_ACTION_DELETE",
+            Self::Accept => "MIRROR_ACTION_ACCEPT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -12079,6 +12174,7 @@ impl MirrorAction {
             "MIRROR_ACTION_PAUSE" => Some(Self::Pause),
             "MIRROR_ACTION_RESUME" => Some(Self::Resume),
             "MIRROR_ACTION_DELETE" => Some(Self::Delete),
+            "MIRROR_ACTION_ACCEPT" => Some(Self::Accept),
             _ => None,
         }
     }
@@ -12218,7 +12314,7 @@ pub mod mirror_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "DescribeMirrors"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// ChangeMirror pauses, resumes or deletes a mirror.
+        /// ChangeMirror pauses, resumes or deletes a mirror, or records consent.
         pub async fn change_mirror(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeMirrorRequest>,
@@ -12404,7 +12500,7 @@ pub mod mirror_service_server {
             tonic::Response<super::DescribeMirrorsResponse>,
             tonic::Status,
         >;
-        /// ChangeMirror pauses, resumes or deletes a mirror.
+        /// ChangeMirror pauses, resumes or deletes a mirror, or records consent.
         async fn change_mirror(
             &self,
             request: tonic::Request<super::ChangeMirrorRequest>,

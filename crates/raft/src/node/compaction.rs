@@ -119,7 +119,8 @@ impl Shared {
         // The records of an open transaction must not supersede anything, because it may abort.
         let decided = partition.transactions().decided_end(high_watermark);
         let mut closed = closed(&partition.replica.log);
-        closed.retain(|segment| segment.end <= decided);
+        let cleanable = configs.cleanable(partition, decided);
+        closed.retain(|segment| segment.end <= cleanable);
         let to = state.due(policy, now, &closed);
         let mature_to = match state.to_mature() {
             Some(to) => match self.has_compacted(partition, to).await {

@@ -45,7 +45,8 @@ impl Partition {
             if let Some(age) = latest.age_min(self) {
                 to = to.min(self.expired(by, Some(age), None));
             }
-            to.filter(|to| *to > self.progress.borrow().log_start)
+            to.map(|to| latest.cleanable(self, to))
+                .filter(|to| *to > self.progress.borrow().log_start)
         };
         let to = match due(config) {
             Some(_) => latest.of(self).await.and_then(due),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tidelog_state::partition::CompactionPolicy;
 use tidelog_state::queue::Tables;
-use tidelog_types::{Durability, RaftGroupId};
+use tidelog_types::{Durability, Offset, RaftGroupId};
 use tokio::time::{Instant, timeout};
 
 use super::Partition;
@@ -68,6 +68,12 @@ pub trait Configs: Send + Sync + fmt::Debug + 'static {
         None
     }
 
+    /// The offset from which neither retention nor compaction may remove records, because the configuration
+    /// may be older than they are.
+    fn cleanable_end(&self, _group: RaftGroupId) -> Option<Offset> {
+        None
+    }
+
     /// Whether retention must delete nothing, because a protected queue does not retain its records
     /// through `tables` yet.
     fn awaits_queue(&self, _group: RaftGroupId, _tables: &Tables) -> bool {
@@ -111,6 +117,13 @@ impl LatestConfigs {
         let own =
             self.configs.as_ref().and_then(|configs| configs.topic_retention(partition.group()));
         own.or(partition.config().retention)
+    }
+
+    /// Limits `end` to [`Configs::cleanable_end`].
+    pub(crate) fn cleanable(&self, partition: &Partition, end: Offset) -> Offset {
+        let limit =
+            self.configs.as_ref().and_then(|configs| configs.cleanable_end(partition.group()));
+        limit.map_or(end, |limit| limit.min(end))
     }
 
     /// See [`Configs::awaits_queue`].

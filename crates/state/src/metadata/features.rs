@@ -59,7 +59,7 @@ impl Machine {
             Command::ChangeSchemas { .. } => {
                 self.require(FeatureLevel::SCHEMAS, "the schema registry")
             }
-            Command::ChangeMirror { .. } => self.require(FeatureLevel::MIRRORING, "a mirror"),
+            Command::ChangeMirror { change, .. } => self.require(change.level(), "a mirror"),
             Command::ChangeTiering {
                 change: TieringChange::Claim { .. } | TieringChange::Planned(..),
             } => self.require(FeatureLevel::BACKUPS, "guarding a backup"),
@@ -141,6 +141,9 @@ impl Machine {
             }
             if before < FeatureLevel::ROUTES {
                 self.restart_vouching(now);
+            }
+            if before < FeatureLevel::FAILOVERS && level >= FeatureLevel::FAILOVERS {
+                self.assume_source_schema_ids();
             }
         }
         Ok(Outcome::FeatureLevel { level })

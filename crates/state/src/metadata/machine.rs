@@ -11,6 +11,7 @@ use tidelog_types::{
 
 use super::config::resolve;
 use super::config_overrides::{Catalog, invalid_config};
+use super::mirrors::Ledgers;
 use super::queues::QUEUE_PROTECTION;
 use super::topic_table::TopicTable;
 use super::{
@@ -61,6 +62,8 @@ pub struct Machine {
     pub(super) queues: Arc<QueueTables>,
     pub(super) schemas: Arc<SchemaTables>,
     pub(super) mirrors: Arc<MirrorTables>,
+    /// Apart from `mirrors`, because a change there makes every replica check its settings.
+    pub(super) ledgers: Arc<Ledgers>,
     pub(super) tiering: Arc<TieringTables>,
 }
 
@@ -69,7 +72,7 @@ inventory!(Machine {
     Partitions: names;
     Defaults: configs;
     Producers: producer_id_next;
-} nested: topics, security, queues, schemas, mirrors, tiering);
+} nested: topics, security, queues, schemas, mirrors, ledgers, tiering);
 
 impl Machine {
     /// The metadata of a cluster that has not been bootstrapped.

@@ -97,7 +97,9 @@ pub use config_spec::{ConfigSpec, ConfigType, IfOmitted};
 pub use event_config::{ContentRules, KeyConfig, SchemaValidation};
 pub use features::check_levels;
 pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
-pub use mirrors::{MIRRORS_MAX, Mirror, MirrorChange, MirrorSettings, MirrorTables, TopicMode};
+pub use mirrors::{
+    Ledger, MIRRORS_MAX, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section, TopicMode,
+};
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
 pub use placement::place;
 pub use plan::{

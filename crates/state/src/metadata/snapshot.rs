@@ -38,7 +38,7 @@
 //! its length in front, followed by the tables of `mirrors/encoding.rs`. Version 13 adds those of
 //! `tiering/encoding.rs`, once they are not empty. Version 14 adds the `routes` of
 //! `queues/encoding.rs`, once they hold anything. Version 15 likewise adds the `added` part of the
-//! tiering tables.
+//! tiering tables, and version 16 the ledgers of `mirrors/ledger.rs`.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
@@ -53,6 +53,7 @@ use tidelog_types::{
 
 use super::command_encoding::{read_raised_level, read_registration, write_registration};
 use super::config_overrides::Catalog;
+use super::mirrors::Ledgers;
 use super::security::{read_tables, write_tables};
 use super::{
     Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, MirrorTables, Partition,
@@ -62,7 +63,10 @@ use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 15;
+pub const VERSION: u8 = 16;
+
+/// The version written while no mirror has a ledger.
+const VERSION_OF_BACKUPS: u8 = 15;
 
 /// The version written while the tiering tables have nothing of the feature level `backups`.
 const VERSION_OF_ROUTES: u8 = 14;
@@ -104,8 +108,10 @@ const VERSION_OF_FIRST_LEVEL: u8 = 3;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let base = encode_without_mirrors(machine);
-    let version = if machine.tiering.has_additions() {
+    let version = if *machine.ledgers != Ledgers::default() {
         VERSION
+    } else if machine.tiering.has_additions() {
+        VERSION_OF_BACKUPS
     } else if machine.queues.has_route_additions() {
         VERSION_OF_ROUTES
     } else if *machine.tiering != TieringTables::default() {
@@ -127,6 +133,9 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     if version > VERSION_OF_ROUTES {
         machine.tiering.write_additions(&mut writer);
     }
+    if version > VERSION_OF_BACKUPS {
+        machine.ledgers.write(&mut writer);
+    }
     writer.finish()
 }
 
@@ -147,6 +156,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         }
         if reader.version() > VERSION_OF_ROUTES {
             tiering.read_additions(reader)?;
+        }
+        if reader.version() > VERSION_OF_BACKUPS {
+            base.ledgers = Arc::new(Ledgers::read(reader)?);
         }
         Ok(Machine { mirrors, tiering: Arc::new(tiering), ..base })
     })
@@ -277,6 +289,7 @@ fn decode_without_mirrors(bytes: &[u8]) -> Result<Machine, DecodeError> {
         queues,
         schemas,
         mirrors: Arc::default(),
+        ledgers: Arc::default(),
         tiering: Arc::default(),
     })
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tidelog_types::queue::{DELAY_MAX, LEASE_MAX};
+use tidelog_types::queue::{DELAY_MAX, LEASE_MAX, is_placeholder_name};
 use tidelog_types::{BrokerId, GroupName, Timestamp, TopicId};
 
 use super::DeathReason;
@@ -131,6 +131,12 @@ impl Queue {
             created: Timestamp(0),
             settings: QueueSettings::default(),
         }
+    }
+
+    /// Whether `topic copy` has made the queue, to mark where the copied records end. It delivers nothing.
+    #[must_use]
+    pub fn is_placeholder(&self) -> bool {
+        is_placeholder_name(&self.name.name)
     }
 
     /// Whether the queue belongs to a Kafka share group.

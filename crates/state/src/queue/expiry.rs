@@ -9,7 +9,29 @@ use tidelog_types::{Offset, Timestamp};
 use super::backlog::after;
 use super::{Backlog, Entry, EntryState, RecordInfo};
 
+/// The end of the replayed records while no TTL has started.
+const SUSPENDED: Offset = Offset(i64::MAX as u64);
+
 impl Backlog {
+    /// Notes that the queue delivers nothing now. The note is replicated, so any later leader can end it.
+    pub fn suspend_ttls(&mut self) {
+        if self.table.history.replay.end != SUSPENDED {
+            self.history_mut().replay.end = SUSPENDED;
+        }
+    }
+
+    /// If the TTLs are suspended, starts those of the records below `end`, and returns `true`.
+    pub fn resume_ttls(&mut self, end: Offset, now: Timestamp) -> bool {
+        let is_suspended = self.table.history.replay.end == SUSPENDED;
+        if is_suspended {
+            let replay = &mut self.history_mut().replay;
+            replay.end = end;
+            replay.time = now;
+            self.doubt_expiries();
+        }
+        is_suspended
+    }
+
     /// When `record` expires, if it does. A TTL counts from the due time, so that a delayed record
     /// cannot expire before its first delivery.
     #[must_use]

@@ -1,5 +1,7 @@
 //! The operations that move a whole backlog: trims, purges, seeks and restores.
 
+use std::collections::BTreeSet;
+
 use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 
@@ -76,11 +78,31 @@ impl Backlog {
 
     /// Like [`Backlog::seek_to`], but counts no record as skipped.
     pub fn restart(&mut self, boundary: Boundary, replay: Replay) {
-        (self.table.cursor, self.index) = (boundary.start(), Index::default());
-        (self.is_cleared, self.is_changed) = (true, true);
-        self.table.entries.clear();
-        self.changed.clear();
-        self.doubted.clear();
+        self.restart_keeping(boundary.start(), &BTreeSet::new(), boundary, replay);
+    }
+
+    /// Like [`Backlog::restart`], at `cursor`. The entries in `kept` stay, and are not replicated again.
+    pub fn restart_keeping(
+        &mut self,
+        cursor: Offset,
+        kept: &BTreeSet<Offset>,
+        boundary: Boundary,
+        replay: Replay,
+    ) {
+        assert!(kept.last() < Some(&cursor), "entries are below the cursor");
+        if kept.is_empty() {
+            self.index = Index::default();
+            self.is_cleared = true;
+            self.table.entries.clear();
+            self.changed.clear();
+            self.doubted.clear();
+        }
+        let finished = self.table.entries.keys().filter(|offset| !kept.contains(offset));
+        for offset in Vec::from_iter(finished.copied()) {
+            self.set(offset, None);
+        }
+        self.table.cursor = cursor;
+        self.is_changed = true;
         if self.queue.settings.has_lanes() {
             self.lanes_mut().clear();
         }

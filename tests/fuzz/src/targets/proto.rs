@@ -101,6 +101,7 @@ messages! {
     ChangeMirrorResponse, VerifyMirrorRequest, VerifyMirrorResponse, PromoteMirrorRequest,
     PromoteMirrorResponse, RejoinMirrorRequest, RejoinMirrorResponse, RejoinedTopic,
     SetTopicModeRequest, SetTopicModeResponse, ExportToMirrorRequest, ExportToMirrorResponse,
+    MirrorOmission, OneSidedKey,
     ExportedQueue, DescribeRemoteRequest, DescribeRemoteResponse, RemoteTopic, RemotePartition,
     RestorableTopic, CheckRemoteRequest, CheckRemoteResponse, FlushRemoteRequest, FlushRemoteResponse,
     RestoreClusterRequest, RestoreClusterResponse, RestoreTopicRequest, RestoreTopicResponse,

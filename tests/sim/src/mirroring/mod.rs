@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `one_record_per_offset_in_both_clusters` | All acks and reads of an offset name the same record. |
 //! | `failbacks_lose_nothing` | The primary cluster ends with each acked record once, and no refused one. The standby cluster lacks exactly what the rejoin has reported, which is nothing after a promotion. |
-//! | `mirrors_catch_up` | The other topics end up equal, offset by offset. |
+//! | `mirrors_catch_up` | The other topics end up equal, offset by offset, and `verify` finds no difference in their other state. |
 //! | `mirror_calls_come_to_an_end` | Each of the operator's steps succeeds after the healing. |
 
 mod checks;
@@ -122,6 +122,16 @@ impl Scenario<'_> {
         for topic in [TOPIC].into_iter().chain(self.stage.plan.transactions.then_some(ACCOUNTS)) {
             self.repeat("mirrors_catch_up", async || self.compare(topic).await).await?;
         }
+        let verify = async || {
+            let found = self.standby.mirror("primary").verify_state(&[]).await?.left_out;
+            finished(
+                found
+                    .into_iter()
+                    .find(|omission| omission.is_difference)
+                    .map(|omission| omission.description),
+            )
+        };
+        self.repeat("mirrors_catch_up", verify).await?;
         Some(())
     }
 
@@ -129,7 +139,7 @@ impl Scenario<'_> {
     async fn move_there_and_back(&self, topics: &[TopicName]) -> Option<Vec<Range<Offset>>> {
         let mut dice = Dice::new(self.stage.plan.seed, "mirror-operator");
         let pause = 1_000..(self.stage.plan.heal.as_millis() as u64 / 3).max(2_000);
-        let there = self.standby.mirror("primary");
+        let there = self.standby.mirror("primary").rewind_groups(true);
         let back = self.primary.mirror("standby");
         let new = NewMirror::new([EVENTS, TOPIC, ACCOUNTS].join("|")).groups(".*");
         self.repeat(CALLS_END, async || Ok(there.create(new.clone()).await?)).await?;

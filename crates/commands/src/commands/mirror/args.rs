@@ -17,16 +17,18 @@ pub(crate) enum MirrorCommand {
     /// Show each topic's state and lag, and the reason for a stop
     #[command(visible_alias = "list")]
     Status(StatusArgs),
-    /// Compare the records of both clusters, offset by offset
+    /// Check whether it is safe to switch: compare records, configs, offsets, schemas, queues, exchanges and ACLs
     Verify(VerifyArgs),
     /// Make topics writable, after the last record, offset and schema has arrived
     #[command(after_help = "A Tidelog source becomes read-only. For any other source, stop the \
         producers first: the command waits until no record has arrived for 10 s.")]
-    Promote(Selection),
+    Promote(PromoteArgs),
     /// Make topics writable without their source, giving up the records that have not arrived
     Failover(FailoverArgs),
     /// On a former Tidelog source: follow the promoted cluster, without copying old records again
     Rejoin(RejoinArgs),
+    /// Consent to something that the mirror leaves out, ahead of a promotion or a failover
+    Accept(AcceptArgs),
     /// Stop copying
     Pause(Named),
     /// Continue copying, and make stopped partitions try again
@@ -116,11 +118,34 @@ pub(crate) struct Selection {
     pub(super) wait: Duration,
 }
 
+/// Arguments of `mirror accept`.
+#[derive(Args, Debug)]
+pub(crate) struct AcceptArgs {
+    #[command(flatten)]
+    pub(super) mirror: Named,
+    /// Items as `mirror status` names them, such as subject:cards-value
+    #[arg(value_name = "ITEM", required = true)]
+    pub(super) items: Vec<String>,
+}
+
+/// Arguments of `mirror promote`.
+#[derive(Args, Debug)]
+pub(crate) struct PromoteArgs {
+    #[command(flatten)]
+    pub(super) selection: Selection,
+    /// Continue without an item that needs consent, as `mirror status` names it. Repeatable
+    #[arg(long, value_name = "ITEM")]
+    pub(super) accept: Vec<String>,
+}
+
 /// Arguments of `mirror failover`.
 #[derive(Args, Debug)]
 pub(crate) struct FailoverArgs {
     #[command(flatten)]
-    pub(super) selection: Selection,
+    pub(super) promotion: PromoteArgs,
+    /// Give the groups the offsets from when all copies were complete, so that they repeat input whose output was lost
+    #[arg(long)]
+    pub(super) rewind_groups: bool,
     /// Offsets to skip beyond the source's last known end, so that none names two different records
     #[arg(long, value_name = "N", default_value_t = OFFSET_GAP_DEFAULT)]
     pub(super) offset_gap: u64,

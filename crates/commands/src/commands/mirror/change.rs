@@ -1,12 +1,12 @@
-//! `tidelog mirror create`, `pause`, `resume` and `delete`.
+//! `tidelog mirror create`, `accept`, `pause`, `resume` and `delete`.
 
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::mirrors::NewMirror;
 use tidelog_types::TopicName;
 
-use super::args::{CreateArgs, Named};
-use crate::terminal::{Failure, Globals, Page, confirm, plural};
+use super::args::{AcceptArgs, CreateArgs, Named};
+use crate::terminal::{Failure, Globals, Page, confirm, plural, warn};
 
 pub(super) async fn create(
     globals: &Globals,
@@ -60,6 +60,45 @@ pub(super) async fn create(
     });
     globals.output().item("mirror.create", &item, |_| page)?;
     Ok(())
+}
+
+pub(super) async fn accept(
+    globals: &Globals,
+    client: &Client,
+    args: &AcceptArgs,
+) -> Result<(), Failure> {
+    let AcceptArgs { mirror: Named { name, dry_run }, items } = args;
+    let mirror = args.mirror.open(client);
+    mirror.clone().dry_run(true).accept(items.clone()).await?;
+    let status = mirror.status().await?;
+    let reports = Vec::from_iter(
+        status
+            .problems
+            .iter()
+            .chain(&status.notes)
+            .chain(status.topics.iter().flat_map(|topic| &topic.problem)),
+    );
+    for item in items {
+        let report = reports.iter().find(|report| report.contains(item));
+        warn(
+            globals.color(),
+            &report.map_or_else(
+                || format!("mirror {name} does not ask for {item} now"),
+                ToString::to_string,
+            ),
+        );
+    }
+    let count = plural(items.len() as u64, "item");
+    if !dry_run {
+        confirm(globals, &format!("this permanently accepts {count} for mirror {name}"))?;
+        mirror.accept(items.clone()).await?;
+    }
+    let verdict = format!(
+        "{} {count} for mirror {name}",
+        if *dry_run { "this would accept" } else { "accepted" }
+    );
+    let item = json!({"name": name, "dry_run": dry_run, "items": items});
+    Ok(globals.output().item("mirror.accept", &item, |_| Page::new().verdict(true, verdict))?)
 }
 
 pub(super) async fn pause(globals: &Globals, client: &Client, args: &Named) -> Result<(), Failure> {

@@ -23,6 +23,7 @@ pub(crate) async fn run(globals: &Globals, command: MirrorCommand) -> Result<Exi
         MirrorCommand::Promote(args) => promote::promote(globals, client, &args).await,
         MirrorCommand::Failover(args) => promote::fail_over(globals, client, &args).await,
         MirrorCommand::Rejoin(args) => rejoin::run(globals, client, &args).await,
+        MirrorCommand::Accept(args) => change::accept(globals, client, &args).await,
         MirrorCommand::Pause(args) => change::pause(globals, client, &args).await,
         MirrorCommand::Resume(args) => change::resume(globals, client, &args).await,
         MirrorCommand::Delete(args) => change::delete(globals, client, &args).await,

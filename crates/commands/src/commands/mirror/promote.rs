@@ -1,39 +1,56 @@
 //! `tidelog mirror promote` and `failover`.
 
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::mirrors::{Mirror, Promotion};
+use tidelog_types::inventory::Path;
+use tidelog_types::{ErrorCode, FeatureLevel};
 
-use super::args::{FailoverArgs, Named, Selection};
-use super::status::{add_partitions, topics_json};
-use crate::terminal::{Failure, Globals, Page, Waiting, confirm, plural, warn};
+use super::args::{FailoverArgs, PromoteArgs, Selection};
+use super::status::{add_partitions, omissions_json, topics_json};
+use crate::terminal::{Failure, Globals, Page, Waiting, confirm, note_differences, plural, warn};
+
+/// How long a promotion is only polled. It may not have made its source read-only yet.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Prints the results of one command, and each warning once.
+struct Report<'a> {
+    globals: &'a Globals,
+    args: &'a PromoteArgs,
+    warned: Vec<String>,
+}
 
 pub(super) async fn promote(
     globals: &Globals,
     client: &Client,
-    args: &Selection,
+    args: &PromoteArgs,
 ) -> Result<(), Failure> {
-    let mirror = args.mirror.open(client);
-    let mut promotion = mirror.clone().dry_run(true).promote(&args.topics).await?;
+    let Selection { mirror: named, topics, .. } = &args.selection;
+    let mirror = named.open(client).accepting(args.accept.clone());
+    let mut promotion = mirror.clone().dry_run(true).promote(topics).await?;
+    let report = Report::begin(globals, args, Path::Promotion, &promotion);
     let topics = plural(promotion.topics.len() as u64, "topic");
-    if !args.mirror.dry_run {
-        confirm(
-            globals,
-            &format!("this permanently stops copying {topics} from {}", args.mirror.name),
-        )?;
-        promotion = promote_when_ready(&mirror, args).await.map_err(|failure| {
+    if !named.dry_run {
+        confirm(globals, &format!("this permanently stops copying {topics} from {}", named.name))?;
+        promotion = promote_when_ready(&mirror, &args.selection).await.map_err(|failure| {
+            if failure.is(ErrorCode::PolicyViolation) {
+                return failure;
+            }
             failure.next_step("run the command again; a Tidelog source may stay read-only until then, or until you run `tidelog topic mode TOPIC --writable` there")
         })?;
     }
     let verdict = match &promotion.waiting_for {
         Some(reason) => format!("the promotion of {topics} would wait: {reason}"),
-        None if args.mirror.dry_run => format!("{topics} can be promoted now"),
+        None if named.dry_run => format!("{topics} can be promoted now"),
         None => format!(
             "promoted {}: restart the clients with this cluster's address",
             plural(promotion.topics.len() as u64, "topic")
         ),
     };
-    report(globals, "mirror.promote", &args.mirror, &promotion, verdict)
+    report.finish("mirror.promote", &promotion, verdict)
 }
 
 /// Polls with dry runs, which are cheap and leave no audit event.
@@ -44,7 +61,9 @@ async fn promote_when_ready(mirror: &Mirror, args: &Selection) -> Result<Promoti
         if promotion.waiting_for.is_none() {
             return Ok(promotion);
         }
-        while let Some(reason) = promotion.waiting_for {
+        let tried = Instant::now();
+        while let Some(reason) = promotion.waiting_for.filter(|_| tried.elapsed() < REPEAT_INTERVAL)
+        {
             waiting.pause(reason).await?;
             promotion = mirror.clone().dry_run(true).promote(&args.topics).await?;
         }
@@ -56,15 +75,25 @@ pub(super) async fn fail_over(
     client: &Client,
     args: &FailoverArgs,
 ) -> Result<(), Failure> {
-    let FailoverArgs { selection: Selection { mirror: named, topics, wait, .. }, offset_gap } =
-        args;
-    let mirror = named.open(client);
-    let preview = mirror.clone().dry_run(true).fail_over(topics, *offset_gap).await?;
+    let Selection { mirror: named, topics, wait, .. } = &args.promotion.selection;
+    // A broker of an earlier release would ignore the flag.
+    if args.rewind_groups && client.admin().cluster().await?.feature_level < FeatureLevel::FAILOVERS
+    {
+        return Err(Failure::new(format!(
+            "--rewind-groups needs feature level {}",
+            FeatureLevel::FAILOVERS
+        ))
+        .next_step("fail over without it, and rewind with `tidelog group seek`"));
+    }
+    let mirror = named
+        .open(client)
+        .accepting(args.promotion.accept.clone())
+        .rewind_groups(args.rewind_groups);
+    let preview = mirror.clone().dry_run(true).fail_over(topics, args.offset_gap).await?;
+    let report = Report::begin(globals, &args.promotion, Path::Failover, &preview);
     if named.dry_run {
-        return report(
-            globals,
+        return report.finish(
             "mirror.failover",
-            named,
             &preview,
             format!("this would promote {}", loss(&preview)),
         );
@@ -72,14 +101,12 @@ pub(super) async fn fail_over(
     confirm(globals, &format!("this promotes {}", loss(&preview)))?;
     let mut waiting = Waiting::new(*wait);
     loop {
-        let promotion = mirror.fail_over(topics, *offset_gap).await?;
+        let promotion = mirror.fail_over(topics, args.offset_gap).await?;
         match promotion.waiting_for.clone() {
             Some(reason) => waiting.pause(reason).await?,
             None => {
-                return report(
-                    globals,
+                return report.finish(
                     "mirror.failover",
-                    named,
                     &promotion,
                     format!("promoted {}", loss(&promotion)),
                 );
@@ -94,20 +121,42 @@ fn loss(promotion: &Promotion) -> String {
     format!("{topics} with a lag of {lag} at the last contact, and without any later records")
 }
 
-fn report(
-    globals: &Globals,
-    kind: &'static str,
-    mirror: &Named,
-    promotion: &Promotion,
-    verdict: String,
-) -> Result<(), Failure> {
-    promotion.warnings.iter().for_each(|warning| warn(globals.color(), warning));
-    let item = json!({
-        "name": mirror.name, "dry_run": mirror.dry_run, "waiting_for": promotion.waiting_for,
-        "warnings": promotion.warnings, "topics": topics_json(&promotion.topics),
-    });
-    let page = add_partitions(Page::new(), &promotion.topics)
-        .verdict(promotion.waiting_for.is_none(), verdict);
-    globals.output().item(kind, &item, |_| page)?;
-    Ok(())
+impl<'a> Report<'a> {
+    /// Shows what is left out, before the operator confirms.
+    fn begin(globals: &'a Globals, args: &'a PromoteArgs, path: Path, preview: &Promotion) -> Self {
+        preview.warnings.iter().for_each(|warning| warn(globals.color(), warning));
+        note_differences(globals.color(), path);
+        Self { globals, args, warned: preview.warnings.clone() }
+    }
+
+    fn finish(
+        self,
+        kind: &'static str,
+        promotion: &Promotion,
+        mut verdict: String,
+    ) -> Result<(), Failure> {
+        let Self { globals, args, warned } = self;
+        promotion
+            .warnings
+            .iter()
+            .filter(|warning| !warned.contains(warning))
+            .for_each(|warning| warn(globals.color(), warning));
+        let named = &args.selection.mirror;
+        let items = promotion.left_out.iter().filter_map(|omission| omission.consent.clone());
+        let open = Vec::from_iter(BTreeSet::from_iter(
+            items.filter(|item| named.dry_run && !args.accept.contains(item)),
+        ));
+        if !open.is_empty() {
+            verdict =
+                format!("the command needs --accept for each of these items: {}", open.join(", "));
+        }
+        let item = json!({
+            "name": named.name, "dry_run": named.dry_run, "waiting_for": promotion.waiting_for,
+            "warnings": promotion.warnings, "left_out": omissions_json(&promotion.left_out),
+            "topics": topics_json(&promotion.topics),
+        });
+        let page = add_partitions(Page::new(), &promotion.topics)
+            .verdict(promotion.waiting_for.is_none() && open.is_empty(), verdict);
+        Ok(globals.output().item(kind, &item, |_| page)?)
+    }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tidelog_client::Client;
-use tidelog_client::mirrors::{MirrorPartition, MirrorStatus, MirrorTopic};
+use tidelog_client::mirrors::{MirrorPartition, MirrorStatus, MirrorTopic, Omission};
 use tidelog_types::Offset;
 
 use super::args::StatusArgs;
@@ -143,8 +143,18 @@ fn mirror_json(mirror: &MirrorStatus) -> Value {
         "name": mirror.name, "state": mirror.state, "source_cluster_id": mirror.source_cluster_id,
         "topic_pattern": mirror.topic_pattern, "group_pattern": mirror.group_pattern,
         "offsets_age_ms": millis(mirror.offsets_age), "problems": mirror.problems, "notes": mirror.notes,
-        "topics": topics_json(&mirror.topics),
+        "topics": topics_json(&mirror.topics), "left_out": omissions_json(&mirror.left_out),
     })
+}
+
+pub(super) fn omissions_json(omissions: &[Omission]) -> Value {
+    let one = |omission: &Omission| {
+        json!({
+            "kind": omission.kind, "description": omission.description, "topic": omission.topic,
+            "consent": omission.consent, "difference": omission.is_difference,
+        })
+    };
+    omissions.iter().map(one).collect()
 }
 
 pub(super) fn topics_json(topics: &[MirrorTopic]) -> Value {

@@ -1,19 +1,18 @@
-//! `tidelog mirror verify`: compares what was copied when the command began.
+//! `tidelog mirror verify`: compares the mirror's state, and then the records that were copied by that time.
 
 use std::cell::RefCell;
-use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tidelog_client::Client;
-use tidelog_client::mirrors::Mirror;
-use tidelog_types::{ErrorCode, Offset, TopicPartition};
+use tidelog_client::mirrors::{Mirror, MirrorPartition, StateComparison};
+use tidelog_types::{ErrorCode, TopicPartition};
 
 use super::args::VerifyArgs;
 use super::status::copied;
 use crate::terminal::progress::Step;
-use crate::terminal::{Column, Failure, Globals, Page, Waiting, chain, or_dash, plural};
+use crate::terminal::{Column, Failure, Globals, Page, Waiting, chain, or_dash, plural, warn};
 
 const CONCURRENCY: usize = 4;
 /// How long a failing source is retried, so that a leader change does not end a long comparison.
@@ -22,6 +21,7 @@ const COLUMNS: &[Column] = &[
     Column::text("PARTITION"),
     Column::number("EQUAL"),
     Column::number("ONE-SIDED"),
+    Column::number("NOT-COMPARED").not_in_plain(),
     Column::text("DIFFERENCE"),
 ];
 
@@ -31,6 +31,7 @@ struct Verified {
     partition: u32,
     equal: u64,
     one_sided: u64,
+    uncompared: u64,
     difference: Option<String>,
 }
 
@@ -40,8 +41,14 @@ pub(super) async fn run(
     args: &VerifyArgs,
 ) -> Result<(), Failure> {
     let mirror = client.mirror(&args.name);
-    let ranges = ranges(&mirror, args).await?;
-    let total = ranges.iter().map(|(_, range)| range.end.0.saturating_sub(range.start.0)).sum();
+    let state =
+        retry("the mirror's state", async || mirror.verify_state(&args.topics).await).await?;
+    let partitions = partitions(&mirror, args).await?;
+    let total = partitions
+        .iter()
+        .filter_map(|(_, status)| copied(status))
+        .map(|range| range.end.0.saturating_sub(range.start.0))
+        .sum();
     let progress = RefCell::new((Step::new("offsets", total), 0));
     let advance = |offsets: u64| {
         let (step, done) = &mut *progress.borrow_mut();
@@ -49,7 +56,7 @@ pub(super) async fn run(
         step.reach(*done);
     };
     let comparisons =
-        ranges.into_iter().map(|(partition, range)| compare(&mirror, partition, range, advance));
+        partitions.iter().map(|(partition, status)| compare(&mirror, partition, status, advance));
     let results: Vec<_> = stream::iter(comparisons).buffered(CONCURRENCY).try_collect().await?;
     let (step, done) = progress.into_inner();
     step.end(done);
@@ -58,52 +65,94 @@ pub(super) async fn run(
             format!("{}/{}", result.topic, result.partition),
             result.equal.to_string(),
             result.one_sided.to_string(),
+            result.uncompared.to_string(),
             or_dash(result.difference.as_ref()),
         ]
     };
-    let page = Page::new().table(COLUMNS, results.iter().map(row));
-    let different = results.iter().filter(|result| result.difference.is_some()).count() as u64;
-    let equal = plural(results.iter().map(|result| result.equal).sum(), "record");
-    let page = if different == 0 {
-        page.verdict(true, format!("both clusters have the same {equal}"))
-    } else {
-        page
-    };
+    let mut page = Page::new().table(COLUMNS, results.iter().map(row));
+    for omission in &state.left_out {
+        let consent = omission
+            .consent
+            .as_ref()
+            .map(|item| format!(" (needs consent: {item})"))
+            .unwrap_or_default();
+        let label = if omission.is_difference { "differs" } else { "left out" };
+        warn(globals.color(), &format!("{label}: {}{consent}", omission.description));
+    }
+    let mut different = Vec::from_iter(
+        state
+            .left_out
+            .iter()
+            .filter(|omission| omission.is_difference)
+            .map(|omission| omission.kind.clone()),
+    );
+    different.sort();
+    different.dedup();
+    let count = results.iter().filter(|result| result.difference.is_some()).count() as u64;
+    different.extend((count > 0).then(|| plural(count, "partition")));
+    if different.is_empty() {
+        let lag = partitions.iter().map(|(_, status)| status.lag_records).sum();
+        page = page.sentence(coverage(&state)).verdict(true, verdict(&results, lag));
+    }
     globals.output().items("mirror.verify", &results, |_| page)?;
-    if different == 0 {
+    if different.is_empty() {
         Ok(())
     } else {
-        Err(Failure::new(format!("the clusters differ in {}", plural(different, "partition"))))
+        Err(Failure::new(format!("the clusters differ in {}", different.join(", "))))
     }
 }
 
-async fn ranges(
+fn coverage(state: &StateComparison) -> String {
+    if state.compared.is_empty() {
+        return "only records were compared, because the mirror is finished or its brokers are older".to_owned();
+    }
+    format!("compared: {}", state.compared.join(", "))
+}
+
+fn verdict(results: &[Verified], lag: u64) -> String {
+    let sum = |count: fn(&Verified) -> u64| results.iter().map(count).sum();
+    let equal = plural(sum(|result| result.equal), "record");
+    let others = [
+        (sum(|result| result.one_sided), "in one cluster only, after compaction or a failover"),
+        (sum(|result| result.uncompared), "not compared, after retention or a trim"),
+        (lag, "not copied"),
+    ];
+    let others = String::from_iter(
+        others
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!("; {count} {what}")),
+    );
+    if others.is_empty() {
+        format!("both clusters have the same {equal}")
+    } else {
+        format!("{equal} compared and equal{others}")
+    }
+}
+
+async fn partitions(
     mirror: &Mirror,
     args: &VerifyArgs,
-) -> Result<Vec<(TopicPartition, Range<Offset>)>, Failure> {
-    let mut topics = mirror.status().await?.topics;
-    if let Some(name) =
-        args.topics.iter().find(|name| topics.iter().all(|topic| topic.name != **name))
+) -> Result<Vec<(TopicPartition, MirrorPartition)>, Failure> {
+    let mut partitions = Vec::new();
+    for topic in mirror
+        .status()
+        .await?
+        .topics
+        .into_iter()
+        .filter(|topic| args.topics.is_empty() || args.topics.contains(&topic.name))
     {
-        return Err(Failure::new(format!("topic {name} does not belong to mirror {}", args.name)));
+        partitions.extend(topic.partitions.into_iter().map(|status| {
+            (TopicPartition { topic: topic.name.clone(), partition: status.partition }, status)
+        }));
     }
-    topics.retain(|topic| args.topics.is_empty() || args.topics.contains(&topic.name));
-    let mut ranges = Vec::new();
-    for topic in topics {
-        for partition in &topic.partitions {
-            let name = TopicPartition { topic: topic.name.clone(), partition: partition.partition };
-            let range =
-                copied(partition).ok_or_else(|| Failure::new(format!("{name} has no leader")))?;
-            ranges.push((name, range));
-        }
-    }
-    Ok(ranges)
+    Ok(partitions)
 }
 
 async fn compare(
     mirror: &Mirror,
-    partition: TopicPartition,
-    mut range: Range<Offset>,
+    partition: &TopicPartition,
+    status: &MirrorPartition,
     advance: impl Fn(u64),
 ) -> Result<Verified, Failure> {
     let mut result = Verified {
@@ -111,21 +160,45 @@ async fn compare(
         partition: partition.partition.0,
         ..Verified::default()
     };
-    let mut waiting = Waiting::new(RETRY_FOR);
-    while !range.is_empty() && result.difference.is_none() {
-        let page = match mirror.verify(&partition, range.clone()).await {
-            Err(error) if error.code() == Some(ErrorCode::MirrorSourceFailed) => {
-                waiting.pause(format!("{partition}: {}", chain(&error))).await?;
-                continue;
-            }
-            page => page?,
-        };
-        waiting = Waiting::new(RETRY_FOR);
+    let mut range =
+        copied(status).ok_or_else(|| Failure::new(format!("{partition} has no leader")))?;
+    let mut page = retry(partition, async || mirror.verify(partition, range.clone()).await).await?;
+    loop {
         advance(page.next.min(range.end).0.saturating_sub(range.start.0));
         range.start = page.next;
         result.equal += page.equal;
         result.one_sided += page.one_sided;
-        result.difference = page.difference;
+        result.uncompared += page.uncompared;
+        if range.is_empty() || page.difference.is_some() {
+            break;
+        }
+        page = retry(partition, async || mirror.verify_next(partition, &page, range.end).await)
+            .await?;
     }
-    Ok(result)
+    if page.difference.is_none()
+        && status.handover.as_ref().is_some_and(|handover| handover.is_empty())
+    {
+        page = retry(partition, async || mirror.verify_promoted(partition).await).await?;
+    }
+    let stop = status
+        .problem
+        .as_ref()
+        .filter(|_| status.is_stopped)
+        .map(|problem| format!("stopped: {problem}"));
+    Ok(Verified { difference: page.difference.or(stop), ..result })
+}
+
+async fn retry<T>(
+    what: impl std::fmt::Display,
+    call: impl AsyncFn() -> Result<T, tidelog_client::Error>,
+) -> Result<T, Failure> {
+    let mut waiting = Waiting::new(RETRY_FOR);
+    loop {
+        match call().await {
+            Err(error) if error.code() == Some(ErrorCode::MirrorSourceFailed) => {
+                waiting.pause(format!("{what}: {}", chain(&error))).await?
+            }
+            result => return Ok(result?),
+        }
+    }
 }

@@ -5,14 +5,18 @@ use std::collections::BTreeSet;
 use tidelog_proto::v1::{CreateMirrorRequest, CreateMirrorResponse};
 use tidelog_state::metadata::{MirrorChange, MirrorSettings};
 use tidelog_types::ErrorCode;
+use tidelog_types::inventory::Kind;
 use tracing::info;
 
 use super::{begin, settings_from_proto};
 use crate::auth::Operation;
 use crate::config::AuthorizationMode;
 use crate::mirror::link::Link;
+use crate::mirror::omissions::Omission;
 use crate::mirror::source::{Registry, failed};
-use crate::mirror::sync::{Findings, offsets, pattern, schemas, security, topics};
+use crate::mirror::sync::{
+    Pass, Run, Step, acls, failure, pattern, security, source_groups, subjects, topics,
+};
 use crate::request::at_most;
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, invalid};
@@ -73,21 +77,24 @@ pub(super) fn check_settings(session: &Session, settings: &MirrorSettings) -> Re
 
 async fn preview(link: &Link) -> Result<CreateMirrorResponse, Error> {
     let layout = link.layout(None).await?;
-    let mut findings = Findings::default();
+    let run = Run::new(link, Step::Topics, Pass::Compare);
     let mut preview =
         CreateMirrorResponse { source_cluster_id: layout.cluster_id.clone(), ..Default::default() };
-    for topic in topics::plan(link, &layout, &mut findings).await? {
+    for topic in topics::plan(&run, &layout).await? {
         preview.partitions += topic.partitions;
         preview.topics.push(topic.name);
     }
     preview.topics.sort();
     // This also tries the address of every broker.
-    preview.groups = offsets::list(link, &layout, &mut findings).await?.into_keys().collect();
+    let groups = source_groups::list(&run, Kind::GroupOffsets, &layout).await;
+    let pattern = pattern("groups", &link.settings.groups)?;
+    preview.groups = groups.into_keys().filter(|id| pattern.is_match(id)).collect();
     if link.settings.copies_schemas {
         let mut registry = Registry::of(&link.core, &link.source).await?;
-        preview.subjects = schemas::subjects(&mut registry, &mut findings).await?.len() as u32;
+        preview.subjects = subjects::list(&run, &mut registry).await?.len() as u32;
     }
-    let acls = security::acls(link, &layout, &mut findings).await?.unwrap_or_default();
+    let acls =
+        if link.settings.copies_acls { acls::read(&run, &layout).await? } else { BTreeSet::new() };
     let copied = security::users(link).await?.unwrap_or_default();
     let machine = link.cluster.machine();
     let named =
@@ -96,8 +103,12 @@ async fn preview(link: &Link) -> Result<CreateMirrorResponse, Error> {
         |name: &&str| *name != "*" && machine.security().user(name).or(copied.user(name)).is_none();
     preview.users_to_create = named.into_iter().filter(is_missing).map(str::to_owned).collect();
     preview.acls = acls.len() as u32;
-    match findings.problems.first() {
+    let found = run.found();
+    match failure(&found, &[]) {
         Some(problem) => Err(failed(problem)),
-        None => Ok(CreateMirrorResponse { notes: findings.notes, ..preview }),
+        None => Ok(CreateMirrorResponse {
+            notes: found.iter().map(Omission::text).collect(),
+            ..preview
+        }),
     }
 }

@@ -1,7 +1,11 @@
 //! The calls of `MirrorService`. `mirror.proto` documents them.
 
+mod comparison;
 mod create;
+mod divergence;
 mod failover;
+mod inheritance;
+mod pairing;
 mod promote;
 mod rejoin;
 mod source_side;
@@ -20,7 +24,7 @@ pub(crate) use self::rejoin::rejoin;
 pub(crate) use self::source_side::{export, set_topic_mode};
 pub(crate) use self::verify::verify;
 use super::link::{self, find};
-use super::status;
+use super::{omissions, status};
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected};
 use crate::security::audit::changes::Change;
@@ -76,8 +80,9 @@ pub(crate) async fn change(
         MirrorAction::Pause => ("PauseMirror", MirrorChange::Pause),
         MirrorAction::Resume => ("ResumeMirror", MirrorChange::Resume),
         MirrorAction::Delete => ("DeleteMirror", MirrorChange::Delete),
+        MirrorAction::Accept => return accept(session, &cluster, &request).await,
         MirrorAction::Unspecified => {
-            return Err(invalid("`action` must be pause, resume or delete"));
+            return Err(invalid("`action` must be pause, resume, delete or accept"));
         }
     };
     let machine = cluster.machine();
@@ -92,6 +97,36 @@ pub(crate) async fn change(
         info!(mirror = name, action, "changed a mirror");
     }
     Ok(v1::ChangeMirrorResponse { topics: names(&machine, &machine.mirrors().unpromoted(name)) })
+}
+
+async fn accept(
+    session: &Session,
+    cluster: &Cluster,
+    request: &v1::ChangeMirrorRequest,
+) -> Result<v1::ChangeMirrorResponse, Error> {
+    let v1::ChangeMirrorRequest { name, items, .. } = request;
+    let machine = cluster.machine();
+    find(&machine, name)?;
+    machine.require(FeatureLevel::FAILOVERS, "`mirror accept`").map_err(rejected)?;
+    let audit = check_consent(session, name, items)?;
+    if !request.validate_only {
+        session.audited(audit, omissions::accept(&session.core, cluster, name, items)).await?;
+        info!(mirror = name, ?items, "accepted what a mirror leaves out");
+    }
+    Ok(v1::ChangeMirrorResponse { topics: names(&machine, &machine.mirrors().unpromoted(name)) })
+}
+
+/// Checks that the caller may accept `items`, and returns the audit events.
+fn check_consent(session: &Session, mirror: &str, items: &[String]) -> Result<Vec<Change>, Error> {
+    omissions::check_items(items)?;
+    // Consent to a missing denial grants access.
+    if items.iter().any(|item| item.starts_with("acl:")) && !session.is_broker() {
+        session.authorize_strictly(Operation::Alter)?;
+    }
+    Ok(items
+        .iter()
+        .map(|item| Change::new("AcceptMirrorOmission", "Mirror", mirror, item))
+        .collect())
 }
 
 /// Authorizes a call on the mirror `name`, and catches up with the controller.

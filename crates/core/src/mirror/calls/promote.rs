@@ -1,7 +1,6 @@
-//! `PromoteMirror` for a planned move, which loses nothing. It runs on the controller, in turn with
+//! `PromoteMirror`, which runs on the controller. A planned move loses nothing, and takes turns with
 //! the mirror's job. Each call gets as far as it can, and the caller repeats it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,18 +9,21 @@ use tidelog_proto::v1::{
     MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse, SetTopicModeRequest,
 };
 use tidelog_state::metadata::MirrorChange;
-use tidelog_types::{ErrorCode, RaftGroupId, TopicId};
+use tidelog_types::acl::{AclOperation, Permission, ResourceType};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
 
 use super::failover::fail_over;
-use super::{audit, begin, names, select};
+use super::{audit, begin, check_consent, names, select};
 use crate::cluster::Cluster;
 use crate::cluster::route::{Policy, Repeat, is_temporary};
+use crate::mirror::ledger;
 use crate::mirror::link::{Link, find};
-use crate::mirror::source::{Bound, failed, list_offsets};
+use crate::mirror::omissions::{self, Omission};
+use crate::mirror::source::failed;
 use crate::mirror::status::{self, STOPPED};
-use crate::mirror::sync::{Job, Pass};
+use crate::mirror::sync::{Job, Pass, failure};
 use crate::{Core, Error, Session, invalid};
 
 /// How long the end of a source's log must stand still, if the source cannot be made read-only.
@@ -41,12 +43,17 @@ pub(crate) async fn promote(
     request: PromoteMirrorRequest,
 ) -> Result<PromoteMirrorResponse, Error> {
     let cluster = begin(session, &request.name).await?;
-    let audit = |action| audit(action, &request.name, &request.topics, request.validate_only);
-    if let Some(gap) = request.failover_gap {
-        return session
-            .audited(audit("FailOverMirror"), fail_over(&session.core, &cluster, &request, gap))
-            .await;
+    let mut events = check_consent(session, &request.name, &request.accept)?;
+    events.retain(|_| !request.validate_only);
+    if request.rewind_groups && request.failover_gap.is_none()
+        || request.compare && !request.validate_only
+    {
+        return Err(invalid(
+            "`rewind_groups` needs `failover_gap`, and `compare` needs `validate_only`",
+        ));
     }
+    let action = if request.failover_gap.is_some() { "FailOverMirror" } else { "PromoteMirror" };
+    events.extend(audit(action, &request.name, &request.topics, request.validate_only));
     let call = session.leader_call(
         &cluster,
         RaftGroupId::METADATA,
@@ -55,7 +62,7 @@ pub(crate) async fn promote(
     );
     let response =
         call.send_or(&request, || on_controller(&session.core, &cluster, &request).boxed());
-    session.audited(audit("PromoteMirror"), response).await
+    session.audited(events, response).await
 }
 
 async fn on_controller(
@@ -69,11 +76,81 @@ async fn on_controller(
             "this broker is no longer the controller",
         ));
     }
+    let name = &request.name;
+    let settings = find(&cluster.machine(), name)?.settings.clone();
+    select(&cluster.machine(), name, &request.topics)?;
+    if !request.validate_only {
+        omissions::accept(core, cluster, name, &request.accept).await?;
+    }
+    let mut found = None;
+    let mut response = match request.failover_gap {
+        _ if request.compare => {
+            found = compare(core, cluster, name).boxed().await?;
+            let compared = found.iter().flat_map(|_| omissions::copied_kinds(&settings)).collect();
+            PromoteMirrorResponse { compared, ..Default::default() }
+        }
+        Some(gap) => fail_over(core, cluster, request, gap).boxed().await?,
+        None => promote_planned(core, cluster, request).boxed().await?,
+    };
+    let found = found.unwrap_or_else(|| Omission::all(&ledger::read(core, cluster, name)));
+    let left_out = found
+        .into_iter()
+        .filter(|omission| omission.concerns(&request.topics))
+        .chain(Omission::of_settings(&settings));
+    response.left_out = left_out.map(Omission::into_proto).collect();
+    if settings.copies_acls {
+        response.warnings.extend(without_writers(cluster, &response.topics));
+    }
+    // A client of an earlier release shows only the warnings.
+    response.warnings.extend(response.left_out.iter().map(|omission| omission.description.clone()));
+    Ok(response)
+}
+
+/// Returns `None` for a finished mirror, whose cluster has gone its own way.
+async fn compare(
+    core: &Arc<Core>,
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Option<Vec<Omission>>, Error> {
+    let pass = match find(&cluster.machine(), name)? {
+        mirror if mirror.is_finished => return Ok(None),
+        mirror if mirror.is_paused => Pass::Compare,
+        _ => Pass::Fresh,
+    };
+    let job = Job::of(core, name);
+    let definitions = job.copy_definitions(core, name, pass).await?;
+    // The progress of a new topic needs its leaders.
+    let copies = cluster.machine().mirrors().unpromoted(name);
+    status::settle(core, cluster, &copies).await;
+    Ok(Some([definitions, job.copy_progress(core, name, pass).await?].concat()))
+}
+
+/// A warning for topics whose producers were fenced at the source too early.
+fn without_writers(cluster: &Cluster, topics: &[MirrorTopic]) -> Option<String> {
+    let machine = cluster.machine();
+    let grants = Vec::from_iter(machine.security().acls().iter().filter(|acl| {
+        acl.permission == Permission::Allow
+            && acl.resource_type == ResourceType::Topic
+            && acl.operation.implies(AclOperation::Write)
+    }));
+    let names = Vec::from_iter(
+        topics
+            .iter()
+            .map(|topic| topic.name.as_str())
+            .filter(|name| !grants.iter().any(|acl| acl.covers(name))),
+    );
+    (!names.is_empty()).then(|| format!("no ACL allows writing to {:.500}: if you have revoked Write at the source, grant it here", names.join(", ")))
+}
+
+async fn promote_planned(
+    core: &Arc<Core>,
+    cluster: &Cluster,
+    request: &PromoteMirrorRequest,
+) -> Result<PromoteMirrorResponse, Error> {
     let mut response = PromoteMirrorResponse::default();
     if !unpromoted(cluster, request)?.is_empty() {
         let link = Link::open(core, &request.name).await?;
-        response.waiting_for =
-            advance(&link, request, &mut response.warnings).await?.unwrap_or_default();
+        response.waiting_for = advance(&link, request).await?.unwrap_or_default();
     }
     let all = select(&cluster.machine(), &request.name, &request.topics)?;
     if all.is_empty() {
@@ -94,11 +171,7 @@ fn unpromoted(cluster: &Cluster, request: &PromoteMirrorRequest) -> Result<Vec<T
 }
 
 /// Promotes the topics, or returns what that waits for.
-async fn advance(
-    link: &Link,
-    request: &PromoteMirrorRequest,
-    warnings: &mut Vec<String>,
-) -> Result<Option<String>, Error> {
+async fn advance(link: &Link, request: &PromoteMirrorRequest) -> Result<Option<String>, Error> {
     let Link { core, cluster, name, .. } = link;
     if find(&cluster.machine(), name)?.is_paused {
         return Err(invalid(format!(
@@ -109,34 +182,60 @@ async fn advance(
     // Find what needs an operator before the source stops taking writes.
     let early = obstacle(link, &unpromoted(cluster, request)?).await?;
     if request.validate_only {
-        *warnings = job.status().problems;
         return Ok(early);
     }
-    copy_definitions(link, &job).await?;
+    if let Some(waiting_for) = copy_all(link, &job, request, Pass::Periodic).await? {
+        return Ok(Some(waiting_for));
+    }
     let topics = unpromoted(cluster, request)?;
+    if let Some(waiting_for) = deleted_topic(link, &topics).await? {
+        return Ok(Some(waiting_for));
+    }
     if let Some(waiting_for) =
         freeze_source(link, &topics).await?.or(obstacle(link, &topics).await?)
     {
         return Ok(Some(waiting_for));
     }
     // The last records may use a schema that was registered a moment ago.
-    copy_definitions(link, &job).await?;
-    let mut progress = job.copy_progress(core, name, Pass::Final).await;
-    if let Some(waiting_for) = progress.problems.pop().or(obstacle(link, &topics).await?) {
+    let unfinished = copy_all(link, &job, request, Pass::Final).await?;
+    if let Some(waiting_for) = unfinished.or(obstacle(link, &topics).await?) {
         return Ok(Some(waiting_for));
     }
-    *warnings = progress.notes;
+
     link.change(MirrorChange::Promote { topics: topics.clone(), gap: 0 }).await?;
     info!(mirror = name, topics = ?names(&cluster.machine(), &topics), "promoted mirror topics");
     Ok((!unpromoted(cluster, request)?.is_empty()).then(|| "the source has a new topic".to_owned()))
 }
 
-async fn copy_definitions(link: &Link, job: &Job) -> Result<(), Error> {
-    let findings = job.copy_definitions(&link.core, &link.name).await;
-    findings
-        .problems
-        .first()
-        .map_or(Ok(()), |problem| Err(failed(format!("cannot promote: {problem}"))))
+/// Copies everything but the records. Returns what the progress waits for.
+async fn copy_all(
+    link: &Link,
+    job: &Job,
+    request: &PromoteMirrorRequest,
+    pass: Pass,
+) -> Result<Option<String>, Error> {
+    let Link { core, cluster, name, .. } = link;
+    let definitions = job.copy_definitions(core, name, pass).await?;
+    if let Some(problem) = failure(&definitions, &request.topics) {
+        return Err(failed(format!("cannot promote: {problem}")));
+    }
+    status::settle(core, cluster, &unpromoted(cluster, request)?).await;
+    let progress = job.copy_progress(core, name, pass).await;
+    omissions::require_consent(&Omission::all(&link.ledger()), &request.topics)?;
+    Ok(progress.map_or_else(|error| Some(error.message), |found| failure(&found, &request.topics)))
+}
+
+/// Names a topic that the source seems to have deleted. Its copy stops if that is true.
+async fn deleted_topic(link: &Link, topics: &[TopicId]) -> Result<Option<String>, Error> {
+    let machine = link.cluster.machine();
+    let layout = link.layout(Some(names(&machine, topics))).await?;
+    Ok(topics.iter().find_map(|id| {
+        let name = &machine.topic(*id)?.name;
+        Some(format!(
+            "topic {name}: {}",
+            layout.why_gone(name.as_str(), machine.mirrors().mode(*id)?.source_id)?
+        ))
+    }))
 }
 
 async fn freeze_source(link: &Link, topics: &[TopicId]) -> Result<Option<String>, Error> {
@@ -158,52 +257,38 @@ async fn obstacle(link: &Link, topics: &[TopicId]) -> Result<Option<String>, Err
         topics.iter().find(|topic| topic.state == STOPPED)
     {
         return Err(failed(format!(
-            "cannot promote topic {name}, whose copy has stopped in {problem}"
+            "cannot promote topic {name}, whose copy has stopped in {problem}; delete the topic here to give up its copy, or keep that with `mirror failover`"
         )));
     }
-    let layout = link.layout(Some(topics.iter().map(|topic| topic.name.clone()).collect())).await?;
-    let mut by_broker = BTreeMap::<String, Vec<_>>::new();
-    for topic in &topics {
-        let name = &topic.name;
-        if !topic.problem.is_empty() {
-            return Ok(Some(format!("topic {name}, {}", topic.problem)));
-        } else if layout
-            .topics
-            .get(name)
-            .is_some_and(|source| source.partitions.len() > topic.partitions.len())
-        {
-            return Ok(Some(format!("topic {name} has new partitions at the source")));
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    let layout = link.layout(Some(names.clone())).await?;
+    let ends = link.ends(&layout, names).await;
+    Ok(topics.iter().find_map(|topic| {
+        match layout.why_gone(&topic.name, status::source_id(topic)) {
+            Some(reason) => Some(format!("topic {}: {reason}", topic.name)),
+            None => incomplete(link, topic, &ends[&topic.name]),
         }
-        let source_id = status::source_id(topic);
-        for partition in &topic.partitions {
-            match layout.locate(name, source_id, partition.partition) {
-                Ok(at) => {
-                    by_broker.entry(at.address.clone()).or_default().push((at, name, partition))
-                }
-                Err(error) => return Ok(Some(error.message)),
-            }
-        }
+    }))
+}
+
+fn incomplete(link: &Link, topic: &MirrorTopic, ends: &[Result<Offset, Error>]) -> Option<String> {
+    let name = &topic.name;
+    if !topic.problem.is_empty() {
+        return Some(format!("topic {name}, {}", topic.problem));
+    } else if ends.len() != topic.partitions.len() {
+        return Some(format!("topic {name} has another partition count at the source"));
     }
-    let compare = async {
-        for (address, partitions) in &by_broker {
-            let mut connection = link.source.connect(&link.core, address).await?;
-            let located = Vec::from_iter(partitions.iter().map(|(at, ..)| at));
-            let ends = list_offsets(&mut connection, &located, Bound::HighWatermark).await?;
-            link.source.release(connection);
-            for ((_, name, partition), end) in partitions.iter().zip(ends) {
-                let number = partition.partition;
-                let copied = partition.log.unwrap_or_default().end;
-                let end = end?.to_wire();
-                if copied != end {
-                    return Err(failed(format!("{name}/{number} is at offset {copied} of {end}")));
-                } else if partition.quiet_ms < QUIET_MS && link.source.native().is_err() {
-                    return Err(failed(format!(
-                        "{name}/{number} must get no record for 10 s: stop its producers"
-                    )));
-                }
+    topic.partitions.iter().zip(ends).find_map(|(partition, end)| {
+        let number = partition.partition;
+        let copied = partition.log.unwrap_or_default().end;
+        match end {
+            Err(error) => Some(error.message.clone()),
+            Ok(end) if copied != end.to_wire() => {
+                Some(format!("{name}/{number} is at offset {copied} of {end}"))
             }
+            Ok(_) => (partition.quiet_ms < QUIET_MS && !link.is_native()).then(|| {
+                format!("{name}/{number} must get no record for 10 s: stop its producers")
+            }),
         }
-        Ok(())
-    };
-    Ok(compare.await.err().map(|error| error.message))
+    })
 }

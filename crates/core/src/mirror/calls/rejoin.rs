@@ -1,27 +1,39 @@
-//! `RejoinMirror`: turns a former source's topics into mirrors of their promoted copies.
+//! `RejoinMirror`: turns a former source's topics into mirrors of their promoted copies. It deletes nothing.
 //!
-//! Nothing is truncated. A topic can rejoin if it ends at or before the first offset that the promoted
-//! cluster has given to its own producers. Records inside the failover gap then exist only here.
+//! `pairing` finds the copies, `divergence` judges each topic, and `inheritance` starts the mirror.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use tidelog_proto::v1::{
-    self, MirrorTopic, OffsetRange, RejoinMirrorRequest, RejoinMirrorResponse, RejoinedTopic,
-};
-use tidelog_state::metadata::{Command, Machine, MirrorChange, MirrorSettings};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use tidelog_proto::v1::{self, RejoinMirrorRequest, RejoinMirrorResponse, RejoinedTopic};
+use tidelog_state::metadata::{Command, ConfigScope, MirrorChange, MirrorSettings, Section};
 use tidelog_types::TopicId;
+use tidelog_types::inventory::{Kind, Path};
 use tracing::info;
 
 use super::create::check_settings;
-use super::{audit, begin, settings_from_proto};
-use crate::mirror::link::{Link, propose};
-use crate::mirror::source::failed;
-use crate::mirror::status::{self, PROMOTED, PROMOTING};
-use crate::mirror::sync::{pattern, security};
+use super::divergence::{Pair, unrelated};
+use super::inheritance::Inheritance;
+use super::pairing::Pairing;
+use super::{audit, begin};
+use crate::mirror::ledger::{self, Entries};
+use crate::mirror::link::{Link, find, propose};
+use crate::mirror::source::{Layout, failed};
+use crate::mirror::status::{self, PROMOTING};
+use crate::mirror::sync::configs::{self, Resource, is_retention};
+use crate::mirror::sync::topics::own_records_note;
 use crate::{Error, Session};
 
-/// The promoted copies by the id of their local topic, each with the mirror that has promoted it.
-type Copies<'a> = BTreeMap<TopicId, (&'a v1::Mirror, &'a MirrorTopic)>;
+const CONCURRENCY: usize = 8;
+
+/// What a rejoin is about to do.
+#[derive(Debug, Default)]
+struct Plan {
+    settings: MirrorSettings,
+    adopted: Vec<(TopicId, u128)>,
+    entries: BTreeMap<Section, Entries>,
+    response: RejoinMirrorResponse,
+}
 
 pub(crate) async fn rejoin(
     session: &Session,
@@ -29,22 +41,21 @@ pub(crate) async fn rejoin(
 ) -> Result<RejoinMirrorResponse, Error> {
     let cluster = begin(session, &request.name).await?;
     let rejoin = async {
-        let known = cluster
-            .machine()
-            .mirrors()
-            .all()
-            .get(&request.name)
-            .map(|mirror| mirror.settings.clone());
-        let mut link =
-            Link::with_settings(&session.core, &request.name, known.unwrap_or_default()).await?;
-        link.settings.source_cluster = link.layout(Some(Vec::new())).await?.cluster_id;
-        let native = link.source.native()?;
-        link.check_cluster(&native.call(&v1::ExportToMirrorRequest::default()).await?.cluster_id)?;
-        let mirrors = native.call(&v1::DescribeMirrorsRequest::default()).await?.mirrors;
-        let copies = find_copies(&cluster.machine(), &mirrors, &request)?;
-        let settings = settings(&link, &copies, &request)?;
+        let known = find(&cluster.machine(), &request.name).cloned().unwrap_or_default();
+        let mut link = Link::with_settings(&session.core, &request.name, known.settings).await?;
+        if known.is_finished {
+            // A restore may have given the other cluster a new id. Its mirrors show whether it is the right one.
+            link.settings.source_cluster.clear();
+        }
+        let layout = link.layout(None).await?;
+        link.settings.source_cluster.clone_from(&layout.cluster_id);
+        link.export(Default::default()).await?;
+        let mirrors =
+            link.source.native()?.call(&v1::DescribeMirrorsRequest::default()).await?.mirrors;
+        let pairing = Pairing::find(&link, &layout, &mirrors, &request)?;
+        let settings = pairing.settings(&link, &request)?;
         check_settings(session, &settings)?;
-        follow(&link, &copies, settings, request.validate_only).await
+        follow(&link, &layout, pairing, settings, request.validate_only).boxed().await
     };
     session
         .audited(
@@ -54,170 +65,139 @@ pub(crate) async fn rejoin(
         .await
 }
 
-fn find_copies<'a>(
-    machine: &Machine,
-    mirrors: &'a [v1::Mirror],
-    request: &RejoinMirrorRequest,
-) -> Result<Copies<'a>, Error> {
-    let mut copies = Copies::new();
-    for (mirror, copy) in
-        mirrors.iter().flat_map(|mirror| mirror.topics.iter().map(move |copy| (mirror, copy)))
-    {
-        let local = machine
-            .topic_by_name(&copy.name)
-            .filter(|local| local.id.to_string() == copy.source_topic_id);
-        let is_wanted = request.topics.is_empty() || request.topics.contains(&copy.name);
-        if let Some(local) =
-            local.filter(|_| is_wanted && [PROMOTED, PROMOTING].contains(&&*copy.state))
-        {
-            copies.insert(local.id, (mirror, copy));
-        }
-    }
-    let has_copy = |name: &&String| {
-        machine.topic_by_name(name).is_some_and(|local| copies.contains_key(&local.id))
-    };
-    let what = match request.topics.iter().find(|name| !has_copy(name)) {
-        Some(name) => format!("topic {name}"),
-        None if copies.is_empty() => "any topic of this cluster".to_owned(),
-        None => return Ok(copies),
-    };
-    Err(failed(format!("no mirror of the source has a promoted, writable copy of {what}")))
-}
-
-/// A new mirror copies what the promoted cluster has copied. It leaves out schemas, users and ACLs
-/// while that cluster still copies them from here, or a deletion could be undone.
-fn settings(
-    link: &Link,
-    copies: &Copies<'_>,
-    request: &RejoinMirrorRequest,
-) -> Result<MirrorSettings, Error> {
-    let mut settings = link.settings.clone();
-    if let Some((theirs, _)) = copies.values().next().filter(|_| settings.topics.is_empty()) {
-        let mut wire = theirs.settings.clone().unwrap_or_default();
-        if theirs.state != "finished" || !request.topics.is_empty() {
-            wire = v1::MirrorSettings { groups: wire.groups, ..Default::default() };
-        }
-        settings = settings_from_proto(v1::MirrorSettings { own_retention: false, ..wire });
-        settings.source_cluster.clone_from(&link.settings.source_cluster);
-    }
-    let pattern = pattern("topics", &settings.topics)?;
-    let unmatched = copies.values().filter(|(_, copy)| !pattern.is_match(&copy.name));
-    let mut alternatives =
-        Vec::from_iter(unmatched.map(|(_, copy)| regex_lite::escape(&copy.name)));
-    alternatives.extend(Some(settings.topics).filter(|topics| !topics.is_empty()));
-    settings.topics = alternatives.join("|");
-    Ok(settings)
-}
-
 async fn follow(
     link: &Link,
-    copies: &Copies<'_>,
+    layout: &Layout,
+    pairing: Pairing<'_>,
     settings: MirrorSettings,
     validate_only: bool,
 ) -> Result<RejoinMirrorResponse, Error> {
-    let Link { core, cluster, name, .. } = link;
-    let waiting = |waiting_for| Ok(RejoinMirrorResponse { waiting_for, topics: Vec::new() });
-    if let Some((_, copy)) = copies.values().find(|(_, copy)| copy.state == PROMOTING) {
+    let Link { core, cluster, .. } = link;
+    let waiting = |waiting_for| Ok(RejoinMirrorResponse { waiting_for, ..Default::default() });
+    let is_offline =
+        |topic: &v1::MirrorTopic| topic.partitions.iter().any(|partition| partition.log.is_none());
+    if let Some(copy) =
+        pairing.topics.values().flatten().find(|copy| copy.state == PROMOTING || is_offline(copy))
+    {
         return waiting(
             failed(format!("the source's topic {} is not available: {}", copy.name, copy.problem))
                 .message,
         );
     }
-    let machine = cluster.machine();
-    let has_rejoined =
-        |id: &TopicId| machine.mirrors().copying(*id).is_some_and(|(mirror, _)| mirror == name);
-    let ids = Vec::from_iter(copies.keys().copied());
+    let inheritance = Inheritance::read(link, &settings, &pairing.mirrors).await?;
+    let ids = Vec::from_iter(pairing.topics.keys().copied());
     if !validate_only {
-        let topics = ids.iter().copied().filter(|id| !has_rejoined(id)).collect();
+        let topics = ids.iter().copied().filter(|id| !link.copies(*id)).collect();
         propose(cluster, &Command::SetReadOnly { topics, is_read_only: true }).await?;
     }
     let (locals, waiting_for) = status::settle(core, cluster, &ids).await;
     if !waiting_for.is_empty() {
         return waiting(waiting_for);
     }
-    let mut response = RejoinMirrorResponse::default();
-    let mut adopted = Vec::new();
-    for local in &locals {
-        let id: TopicId = local.topic_id.parse().map_err(failed)?;
-        let copy = copies[&id].1;
-        let uncopied = uncopied(local, copy);
-        let refusal = refusal(&machine, id, local, copy, &uncopied).filter(|_| !has_rejoined(&id));
-        if refusal.is_none() {
-            adopted.push((id, copy.topic_id.parse::<TopicId>().map_err(failed)?.0));
-        }
-        response.topics.push(RejoinedTopic {
-            name: local.name.clone(),
-            refusal: refusal.unwrap_or_default(),
-            uncopied,
-        });
-    }
+    let mut plan = Plan { settings, ..Plan::default() };
+    plan.judge(link, layout, &pairing, &locals).await?;
+    plan.response.warnings.extend([pairing.left_behind, inheritance.warnings(link)].concat());
     if !validate_only {
-        link.change(MirrorChange::Put(settings)).await?;
-        link.change(MirrorChange::Adopt(adopted)).await?;
-        for theirs in BTreeSet::from_iter(copies.values().map(|(theirs, _)| &theirs.name)) {
-            security::inherit(link, theirs).await?;
+        inheritance.start_mirror(link, plan.settings).await?;
+        for (section, entries) in plan.entries {
+            link.record(section, entries).await?;
         }
+        link.change(MirrorChange::Adopt(plan.adopted)).await?;
         for RejoinedTopic { name: topic, uncopied, .. } in
-            response.topics.iter().filter(|topic| topic.refusal.is_empty())
+            plan.response.topics.iter().filter(|topic| topic.refusal.is_empty())
         {
-            info!(mirror = name, topic, ?uncopied, "a topic follows its promoted copy");
+            info!(mirror = link.name, topic, ?uncopied, "a topic follows its promoted copy");
         }
     }
-    Ok(response)
+    Ok(plan.response)
 }
 
-/// For each local partition, the offsets of the records that its copy never got.
-fn uncopied(local: &MirrorTopic, copy: &MirrorTopic) -> Vec<OffsetRange> {
-    let range = |partition: &v1::MirrorPartition| {
-        let copied = handover(copy, partition.partition).map_or(0, |handover| handover.start);
-        let start = copied.max(partition.log.unwrap_or_default().start);
-        OffsetRange { start, end: partition.records_end.max(start) }
-    };
-    local.partitions.iter().map(range).collect()
-}
-
-fn handover(copy: &MirrorTopic, partition: u32) -> Option<OffsetRange> {
-    copy.partitions.get(partition as usize)?.handover
-}
-
-/// Why the two clusters would disagree about an offset or a key, or a record would be lost.
-fn refusal(
-    machine: &Machine,
-    id: TopicId,
-    local: &MirrorTopic,
-    copy: &MirrorTopic,
-    uncopied: &[OffsetRange],
-) -> Option<String> {
-    for partition in &local.partitions {
-        let number = partition.partition;
-        let end = partition.log.unwrap_or_default().end;
-        match handover(copy, number) {
-            None => return Some(format!("the promoted topic has no partition {number}")),
-            Some(OffsetRange { end: first, .. }) if end > first => {
-                return Some(format!(
-                    "partition {number} ends at offset {end}, but the promoted topic has its own records from offset {first} on"
-                ));
+impl Plan {
+    async fn judge(
+        &mut self,
+        link: &Link,
+        layout: &Layout,
+        pairing: &Pairing<'_>,
+        locals: &[v1::MirrorTopic],
+    ) -> Result<(), Error> {
+        let names = locals.iter().map(|local| local.name.clone()).collect();
+        let described = configs::describe(link, layout, Resource::Topic, names).await?;
+        let mut steps = Vec::new();
+        for local in locals {
+            let id = local.topic_id.parse().map_err(failed)?;
+            let configs = described.get(&local.name).map_or(&[][..], |result| &result.configs);
+            let pair = pairing.topics[&id].map(|copy| Pair { id, local, copy, configs });
+            steps.push(async move {
+                let verdict = match pair {
+                    Some(pair) => pair.judge(link).await?,
+                    None => unrelated(local, "the source's topic of this name was created or restored there, and is not a copy of this one".to_owned()),
+                };
+                Ok::<_, Error>((id, pair, verdict))
+            }.boxed());
+        }
+        let verdicts: Vec<_> = stream::iter(steps).buffered(CONCURRENCY).try_collect().await?;
+        for (id, pair, verdict) in verdicts {
+            match pair.filter(|_| verdict.refusal.is_empty()) {
+                Some(_) if link.copies(id) => {}
+                Some(pair) => self.adopt(link, pair, &verdict)?,
+                None => self.keep_configs(link, id, &verdict.name),
             }
-            Some(_) => {}
+            self.response.topics.push(verdict);
+        }
+        Ok(())
+    }
+
+    fn adopt(&mut self, link: &Link, pair: Pair<'_>, verdict: &RejoinedTopic) -> Result<(), Error> {
+        let name = &verdict.name;
+        self.adopted.push((pair.id, pair.copy.topic_id.parse::<TopicId>().map_err(failed)?.0));
+        self.set(Section::Rejoined, pair.id, &link.core.now().0);
+        if verdict.uncopied.iter().any(|range| range.start < range.end) {
+            for queue in link.cluster.machine().queues().on_topic(pair.id) {
+                self.response.warnings.push(format!("queue {} takes the source's progress, which can skip the records that were never copied: send them again", queue.name));
+            }
+        }
+        if pair.lacks_history() {
+            self.response.warnings.push(format!("topic {name} lacks old records that were deleted only here: delete the topic here to copy them again"));
+        }
+        let Some(ends) = pair.own_records() else { return Ok(()) };
+        if ledger::is_replicated(&link.cluster) {
+            self.set(Section::OwnRecords, pair.id, &ends);
+            self.response.warnings.push(own_records_note(&link.name, name));
+        } else {
+            self.settings.has_own_retention = true;
+            self.response.warnings.push(format!("topic {name} has records that only this cluster has, so the mirror gets --own-retention"));
+        }
+        Ok(())
+    }
+
+    /// Saves this site's settings of a refused topic for its new copy.
+    fn keep_configs(&mut self, link: &Link, id: TopicId, topic: &str) {
+        let configs =
+            link.cluster.machine().scoped_configs(ConfigScope::Topic(id)).unwrap_or_default();
+        let own = BTreeMap::from_iter(configs.into_iter().filter_map(|config| {
+            match config.spec.name() {
+                name if self.settings.has_own_retention && is_retention(name) => {
+                    Some((name, config.value()))
+                }
+                name => config
+                    .topic
+                    .filter(|_| !Kind::of_config(name).is_carried_by(Path::Rejoin))
+                    .map(|value| (name, value)),
+            }
+        }));
+        self.set(Section::Rejoined, id, &link.core.now().0);
+        self.set(Section::OwnConfigs, topic, &own);
+        if !ledger::is_replicated(&link.cluster) && !own.is_empty() {
+            self.response
+                .warnings
+                .push(format!("a new copy of topic {topic} can lack these configs: {own:?}"));
         }
     }
-    let is_trimmed = |(range, theirs): (&OffsetRange, &v1::MirrorPartition)| {
-        range.start < range.end.min(theirs.log.unwrap_or_default().start)
-    };
-    if uncopied.iter().zip(&copy.partitions).any(is_trimmed) {
-        return Some(
-            "following the promoted topic's log start would delete records that were never copied"
-                .to_owned(),
-        );
+
+    fn set(&mut self, section: Section, key: impl ToString, value: &impl serde::Serialize) {
+        self.entries
+            .entry(section)
+            .or_default()
+            .push((key.to_string(), Some(ledger::to_json(value))));
     }
-    let compaction = machine.topic_config(id)?.compaction;
-    let is_keyed = compaction.is_some() || machine.topic(id)?.configs.is_versioned();
-    if is_keyed && uncopied.iter().any(|range| range.start < range.end) {
-        return Some(
-            "it is compacted or versioned, and has records that were never copied".to_owned(),
-        );
-    }
-    let apart_ms = copy.partitions.iter().filter_map(|partition| partition.lag_ms).max()?;
-    (u128::from(apart_ms) > compaction?.delete_retention.as_millis())
-        .then(|| "the clusters were apart for longer than delete.retention.ms, so it may miss a tombstone".to_owned())
 }

@@ -7,7 +7,8 @@ use tracing::info;
 
 use crate::auth::{Operation, Resource};
 use crate::mirror::link::{find, propose};
-use crate::mirror::status;
+use crate::mirror::{ledger, status};
+use crate::queues::calls::mirrored::Topology;
 use crate::request::at_most;
 use crate::security::audit::changes::Change;
 use crate::topics::changes::find_topic;
@@ -65,6 +66,9 @@ pub(crate) async fn export(
             return Err(invalid("users can be exported only over TLS"));
         }
     }
+    if !request.ledger_of.is_empty() {
+        session.authorize(Operation::Alter, Resource::Cluster)?;
+    }
     let cluster = session.core.cluster()?;
     // With stale tables, the mirror would restore a revoked token.
     cluster.refresh().await?;
@@ -75,9 +79,12 @@ pub(crate) async fn export(
             name: queue.name.name.to_string(),
             namespace: queue.name.namespace.to_string(),
         };
-        session
-            .may_describe(Resource::Topic(&topic))
-            .then_some(v1::ExportedQueue { queue: Some(name), topic })
+        session.may_describe(Resource::Topic(&topic)).then_some(v1::ExportedQueue {
+            queue: Some(name),
+            topic,
+            is_guest: queue.is_guest,
+            id: queue.id.0,
+        })
     });
     let temporary_topics = machine
         .queues()
@@ -94,6 +101,13 @@ pub(crate) async fn export(
             Default::default()
         },
         queues: queues.collect(),
+        topology: if request.topology {
+            ledger::to_json(&Topology::of(session, &machine))
+        } else {
+            String::new()
+        },
+        last_schema_id: machine.schemas().last_id(),
+        ledger: machine.ledger(&request.ledger_of).copies().encode().into(),
         copied: match request.copied_by.as_str() {
             "" => Default::default(),
             name => find(&machine, name)?.copied.encode().into(),

@@ -1,26 +1,27 @@
 //! `VerifyMirror`: compares one fetch from the source with the same offsets of the copy. It runs on the
 //! partition's leader, because only brokers have the source's credentials.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1::{VerifyMirrorRequest, VerifyMirrorResponse};
-use tidelog_raft::Partition;
-use tidelog_types::transaction::Isolation;
-use tidelog_types::{ErrorCode, Offset, RaftGroupId};
-use tokio::time::{Instant, sleep};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
+use tokio::time::Instant;
 
+use super::comparison::Comparison;
 use super::{begin, select};
 use crate::cluster::route::{Policy, Repeat, is_temporary};
 use crate::mirror::link::Link;
-use crate::mirror::records::{Digest, Page, digests};
-use crate::mirror::source::{Fetched, Wanted, failed, fetch};
-use crate::partition::{LogReader, is_visible, led_partition, wait_until_readable};
-use crate::{Error, Session};
+use crate::partition::led_partition;
+use crate::{Error, Session, invalid};
 
 const PAGE_BYTES: usize = 4 << 20;
+
+/// A rejoin compares this many offsets at first, and this many times more while it finds no record.
+const PROOF_OFFSETS: u64 = 16;
+const PROOF_PAGE_BYTES: usize = 256 << 10;
+
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 const TO_LEADER: Policy<'static> = Policy {
@@ -38,7 +39,9 @@ pub(crate) async fn verify(
     request: VerifyMirrorRequest,
 ) -> Result<VerifyMirrorResponse, Error> {
     let cluster = begin(session, &request.name).await?;
-    select(&cluster.machine(), &request.name, std::slice::from_ref(&request.topic))?;
+    if request.promoted_topic_id.is_empty() {
+        select(&cluster.machine(), &request.name, std::slice::from_ref(&request.topic))?;
+    }
     let group = cluster.find(&request.topic, request.partition, "")?;
     let call = session.leader_call(&cluster, group, TO_LEADER, Instant::now() + TIMEOUT);
     call.send_or(&request, || on_leader(session, group, &request).boxed()).await
@@ -49,132 +52,60 @@ async fn on_leader(
     group: RaftGroupId,
     request: &VerifyMirrorRequest,
 ) -> Result<VerifyMirrorResponse, Error> {
-    let link = Link::open(&session.core, &request.name).await?;
-    let partition = led_partition(&link.cluster, group)?;
-    let progress = partition.watermarks().progress;
+    let cluster = session.core.cluster()?;
+    let partition = led_partition(&cluster, group)?;
     let wanted = Range::<Offset>::from(request.offsets.unwrap_or_default());
+    let source_id = cluster.machine().mirrors().mode(group.topic).map_or(0, |mode| mode.source_id);
+    let progress = partition.watermarks().progress;
+    let writes = partition.write_state();
+    if !request.promoted_topic_id.is_empty() {
+        let TopicId(id) =
+            request.promoted_topic_id.parse().map_err(|_| invalid("malformed topic id"))?;
+        let link = Link::with_settings(&session.core, &request.name, Default::default()).await?;
+        // The records that this cluster has copied from that topic need no proof.
+        let proven = if id == source_id { writes.handover.end } else { Offset::ZERO };
+        let layout = link.layout(Some(vec![request.topic.clone()])).await?;
+        let comparison = Comparison::new(&link, &layout, &partition, id, request)?;
+        return prove(
+            comparison,
+            proven.max(progress.log_start)..wanted.end.min(progress.high_watermark),
+        )
+        .await;
+    }
+    let link = Link::open(&session.core, &request.name).await?;
+    let layout = link.layout(Some(vec![request.topic.clone()])).await?;
+    if let Some(reason) = layout.why_gone(&request.topic, source_id) {
+        return Ok(VerifyMirrorResponse { difference: reason.to_owned(), ..Default::default() });
+    }
+    let mut comparison = Comparison::new(&link, &layout, &partition, source_id, request)?;
     let from = wanted.start.max(progress.log_start);
     let end = wanted.end.min(progress.high_watermark);
-    let skip_to =
-        |next: Offset| VerifyMirrorResponse { next_offset: next.to_wire(), ..Default::default() };
-    let lacks = || VerifyMirrorResponse {
-        difference: format!("the source's log ends before offset {end}"),
-        ..skip_to(from)
-    };
-    if from >= end {
-        return Ok(skip_to(wanted.end));
+    if request.after_promotion {
+        comparison.look_beyond(writes.handover.start.max(progress.log_start), PAGE_BYTES).await?;
+    } else if wanted.start <= progress.log_start && progress.log_start > Offset::ZERO {
+        comparison.compare_starts(progress.log_start).await?;
     }
-    let page = match fetch_from(&link, group, &request.topic, from).await? {
-        Fetched::Data(data) if data.high_watermark > from.to_wire() => {
-            Page::of(&link.core, data, from, link.source.origin()).await?
-        }
-        Fetched::OutOfRange { log_start } if log_start > from => return Ok(skip_to(log_start)),
-        _ => return Ok(lacks()),
-    };
-    if page.next == from {
-        return Err(failed(
-            page.defect
-                .unwrap_or_else(|| format!("the source returns no records at offset {from}")),
-        ));
-    }
-    let end = end.min(page.next);
-    let mut comparison = Comparison {
-        theirs: page.digests_below(&link.core, end).await?.into(),
-        source_has_holes: page.has_holes,
-        partition: &partition,
-        result: skip_to(end),
-    };
-    comparison.read_copy(&link, from..end).await?;
-    Ok(comparison.result)
+    let next =
+        if from < end { comparison.compare_page(from..end, PAGE_BYTES).await? } else { wanted.end };
+    Ok(comparison.finish(next))
 }
 
-async fn fetch_from(
-    link: &Link,
-    group: RaftGroupId,
-    topic: &str,
-    from: Offset,
-) -> Result<Fetched, Error> {
-    let source_id =
-        link.cluster.machine().mirrors().mode(group.topic).map_or(0, |mode| mode.source_id);
-    let at = link.layout(Some(vec![topic.to_owned()])).await?.locate(
-        topic,
-        source_id,
-        group.partition.0,
-    )?;
-    let mut connection = link.source.connect(&link.core, &at.address).await?;
-    let mut response =
-        fetch(&mut connection, &[Wanted { at: &at, from, bytes_max: PAGE_BYTES }], PAGE_BYTES)
-            .await?;
-    link.source.release(connection);
-    sleep(response.throttle).await;
-    response.partitions.pop().expect("one partition was fetched")
-}
-
-/// Walks through the records of both clusters in offset order.
-struct Comparison<'a> {
-    theirs: VecDeque<Digest>,
-    source_has_holes: bool,
-    partition: &'a Partition,
-    result: VerifyMirrorResponse,
-}
-
-impl Comparison<'_> {
-    async fn read_copy(&mut self, link: &Link, offsets: Range<Offset>) -> Result<(), Error> {
-        wait_until_readable(self.partition, offsets.end).await?;
-        let mut reader = LogReader::new(self.partition.clone(), Isolation::ReadCommitted);
-        let mut next = offsets.start;
-        while next < offsets.end {
-            let read = reader.read(&link.core, next, PAGE_BYTES / 16).await?;
-            next = read.batches.last().map_or(offsets.end, |last| last.next_offset());
-            for batch in read.batches {
-                if is_visible(&batch, &read.aborted) {
-                    let ours = digests(&link.core, vec![batch]).await?.into_iter();
-                    ours.filter(|ours| offsets.contains(&ours.offset))
-                        .for_each(|ours| self.compare(ours));
-                }
-            }
+/// Compares the last records in `offsets`. Two histories that agree there have a common past, because a
+/// record's timestamp is part of its digest.
+async fn prove(
+    mut comparison: Comparison<'_>,
+    offsets: Range<Offset>,
+) -> Result<VerifyMirrorResponse, Error> {
+    let mut end = offsets.end;
+    let mut width = PROOF_OFFSETS;
+    while offsets.start < end && !comparison.has_evidence() {
+        let start = Offset(comparison.records_end(end).0.saturating_sub(width)).max(offsets.start);
+        let mut next = start;
+        while next < end && !comparison.has_difference() {
+            next = comparison.compare_page(next..end, PROOF_PAGE_BYTES).await?;
         }
-        self.pass_theirs_below(offsets.end);
-        Ok(())
+        end = start;
+        width = width.saturating_mul(PROOF_OFFSETS);
     }
-
-    fn compare(&mut self, ours: Digest) {
-        self.pass_theirs_below(ours.offset);
-        match self.theirs.front().filter(|theirs| theirs.offset == ours.offset).copied() {
-            Some(theirs) => {
-                self.theirs.pop_front();
-                if theirs == ours {
-                    self.result.equal += 1
-                } else {
-                    self.differ(ours.offset, "has different records in the two clusters")
-                }
-            }
-            None if self.source_has_holes => self.result.one_sided += 1,
-            None => self.differ(ours.offset, "has a record only in the copy"),
-        }
-    }
-
-    /// Accounts for the source's records that the copy lacks.
-    fn pass_theirs_below(&mut self, end: Offset) {
-        while let Some(offset) =
-            self.theirs.front().map(|theirs| theirs.offset).filter(|offset| *offset < end)
-        {
-            self.theirs.pop_front();
-            let compacted_end = self.partition.watermarks().progress.compaction.to;
-            let writes = self.partition.write_state();
-            let is_in_failover_gap =
-                offset < writes.mirrored_from && writes.gaps.records_in(offset..offset.next()) == 0;
-            if offset < compacted_end || is_in_failover_gap {
-                self.result.one_sided += 1;
-            } else {
-                self.differ(offset, "has a record only at the source");
-            }
-        }
-    }
-
-    fn differ(&mut self, offset: Offset, how: &str) {
-        if self.result.difference.is_empty() {
-            self.result.difference = format!("offset {offset} {how}");
-        }
-    }
+    Ok(comparison.into_proof())
 }

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::cursor::Cursor;
+use super::policies;
 use super::round::{Round, in_time};
 use crate::cluster::Cluster;
 use crate::mirror::link::Link;
@@ -52,10 +53,11 @@ enum Done {
 
 /// Copies until the task is aborted.
 pub(in crate::mirror) async fn copy(core: Arc<Core>, cluster: Arc<Cluster>, name: String) {
+    let mut confirming = std::pin::pin!(policies::keep_confirming(&core, &cluster, &name));
     let mut copier = Copier {
-        core,
-        cluster,
-        name,
+        core: Arc::clone(&core),
+        cluster: Arc::clone(&cluster),
+        name: name.clone(),
         owned: BTreeSet::new(),
         idle: Vec::new(),
         busy: BTreeSet::new(),
@@ -69,6 +71,7 @@ pub(in crate::mirror) async fn copy(core: Arc<Core>, cluster: Arc<Cluster>, name
     loop {
         tokio::select! {
             biased;
+            () = &mut confirming => return,
             () = sleep_until(scan_at) => {
                 copier.adopt_partitions();
                 scan_at = Instant::now() + SCAN_INTERVAL;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tidelog_kafka::messages::fetch::PartitionData;
 use tidelog_raft::Partition;
+use tidelog_state::metadata::Section;
 use tidelog_state::partition::{ModeCommand, SourceCheckpoint};
 use tidelog_types::batch::Batch;
 use tidelog_types::sync::MutexExt;
@@ -53,6 +54,8 @@ pub(super) struct Cursor {
     pub(super) is_alone: bool,
     backoff: Backoff,
     suspect_since: Option<Instant>,
+    /// Since when the source has had records for the cursor, but returned none.
+    empty_since: Option<Instant>,
     seen: Observation,
 }
 
@@ -61,6 +64,8 @@ pub(super) struct Cursor {
 pub(super) struct Position {
     pub(super) at: Located,
     pub(super) anchor: Option<Digest>,
+    /// Whether neither a quota nor the records of other partitions can have kept its own out of the response.
+    pub(super) had_room: bool,
     end: Offset,
 }
 
@@ -88,6 +93,7 @@ impl Cursor {
             is_alone: false,
             backoff: BACKOFF,
             suspect_since: None,
+            empty_since: None,
             seen,
         }
     }
@@ -95,7 +101,8 @@ impl Cursor {
     /// Decides what to fetch from the leader `at`.
     pub(super) async fn position(&self, at: Located) -> Result<Position, Error> {
         let progress = self.partition.watermarks().progress;
-        let mut position = Position { at, anchor: None, end: progress.high_watermark };
+        let mut position =
+            Position { at, anchor: None, had_room: false, end: progress.high_watermark };
         if self.confirmed_by.as_ref() == Some(&position.at) {
             return Ok(position);
         }
@@ -140,10 +147,10 @@ impl Cursor {
             Fetched::Data(data) => {
                 self.seen.set_end(Offset(data.high_watermark.unsigned_abs()));
                 match position.anchor {
-                    None => self.copy(link, data, end).await?,
+                    None => self.copy(link, data, &position).await?,
                     Some(anchor) => {
                         if !self.confirm(link, data, anchor, end).await? {
-                            return Ok(());
+                            return self.check_progress(&position, true);
                         }
                     }
                 }
@@ -216,19 +223,34 @@ impl Cursor {
         self.stop(link, problem).await.map(|()| false)
     }
 
-    async fn copy(&mut self, link: &Link, data: PartitionData, end: Offset) -> Result<(), Error> {
+    async fn copy(
+        &mut self,
+        link: &Link,
+        data: PartitionData,
+        position: &Position,
+    ) -> Result<(), Error> {
+        let end = position.end;
         let arrived = self.core.now();
         let source_end = Offset(data.high_watermark.unsigned_abs());
         let log_start = Offset::from_wire(data.log_start_offset).unwrap_or_default();
         let stable = decided_end(&data);
         let page = Page::of(&self.core, data, end, link.source.origin()).await?;
         let retention = self.tombstone_retention(link);
-        if page.has_holes && self.has_records() && is_older(self.seen.caught_up, arrived, retention)
+        if page.has_holes
+            && self.has_records()
+            && is_older(self.seen.caught_up, arrived, retention)
+            && !self.seen.is_idle_since_start(source_end)
         {
-            let reason = "the copy fell more than delete.retention.ms behind, so it may have missed a \
-                          tombstone: delete the topic here to copy it again";
-            return self.stop(link, reason.to_owned()).await;
+            let item = format!("tombstones:{}", self.topic);
+            if !link.ledger().has(Section::Accepted, &item) {
+                let reason = format!(
+                    "the copy fell more than delete.retention.ms behind, so it may have missed a tombstone: raise that at the source and delete the topic here to copy it again, or run `tidelog mirror accept {} {item}` and resume",
+                    link.name
+                );
+                return self.stop(link, reason).await;
+            }
         }
+        self.check_progress(position, page.next == end && end < stable && page.defect.is_none())?;
         if page.next > end {
             self.served = Instant::now();
             self.append(link, end, page.batches, page.next).await?;
@@ -238,13 +260,26 @@ impl Cursor {
         if let Some(defect) = page.defect {
             return self.stop(link, defect).await;
         }
-        self.trim(link, log_start, page.next, link.settings.has_own_retention).await?;
+        self.trim(link, log_start, page.next, self.has_own_retention(link)).await?;
         let saved = &self.partition.write_state().source;
         let interval = retention.map(|retention| (retention / 4).max(Duration::from_secs(1)));
         let is_due = saved.caught_up.is_none()
             || source_end > saved.end.max(page.next).plus(UNSAVED_OFFSETS_MAX)
             || self.seen.caught_up.is_some_and(|now| is_older(saved.caught_up, now, interval));
         if is_due { self.save(link, |_| ()).await } else { Ok(()) }
+    }
+
+    /// Fails if the source keeps returning nothing below its high watermark.
+    fn check_progress(&mut self, position: &Position, is_empty: bool) -> Result<(), Error> {
+        self.empty_since =
+            self.empty_since.or(position.had_room.then(Instant::now)).filter(|_| is_empty);
+        if self.empty_since.is_none_or(|since| since.elapsed() < DENIAL_GRACE) {
+            return Ok(());
+        }
+        Err(failed(format!(
+            "the source returns no records at offset {}, which is below its high watermark",
+            position.fetch_offset()
+        )))
     }
 
     /// Continues at the source's log start.
@@ -257,7 +292,7 @@ impl Cursor {
             warn!(mirror = link.name, topic = %self.topic, %partition, from = %end, to = %log_start, "the source deleted records before they were copied");
         }
         self.append(link, end, Vec::new(), log_start).await?;
-        self.trim(link, log_start, log_start, has_records && link.settings.has_own_retention).await
+        self.trim(link, log_start, log_start, has_records && self.has_own_retention(link)).await
     }
 
     async fn append(
@@ -307,6 +342,10 @@ impl Cursor {
             .change_write_state(&ModeCommand::Checkpoint(self.tenure.1, checkpoint))
             .await;
         saved.map_err(|err| propose_error(&self.core, &link.cluster, self.partition.group(), &err))
+    }
+
+    fn has_own_retention(&self, link: &Link) -> bool {
+        !link.cluster.machine().follows_log_start(self.partition.group().topic)
     }
 
     fn has_records(&self) -> bool {

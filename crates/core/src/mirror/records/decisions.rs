@@ -85,8 +85,12 @@ mod tests {
 
     #[test]
     fn only_compaction_excuses_a_difference_at_the_anchor() {
-        let [anchor, changed, later] =
-            [(5, 1), (5, 2), (6, 3)].map(|(offset, hash)| Digest { offset: Offset(offset), hash });
+        let [anchor, changed, later] = [(5, 1), (5, 2), (6, 3)].map(|(offset, hash)| Digest {
+            offset: Offset(offset),
+            hash,
+            key: 0,
+            is_tombstone: false,
+        });
         for (found, has_holes, compacted, expected) in [
             (vec![anchor], false, 0, true),
             (vec![changed], true, 9, false),

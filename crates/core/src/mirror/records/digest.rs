@@ -14,6 +14,9 @@ use crate::{Core, Error};
 pub(in crate::mirror) struct Digest {
     pub(in crate::mirror) offset: Offset,
     pub(super) hash: u64,
+    /// A hash of the key alone.
+    pub(in crate::mirror) key: u64,
+    pub(in crate::mirror) is_tombstone: bool,
 }
 
 /// Returns the digests of all records in `batches`, in order.
@@ -30,9 +33,11 @@ fn digest_all(batches: Vec<SharedBatch>) -> Result<Vec<Digest>, BatchError> {
         for record in batch::records(&batch.into_bytes(), DECOMPRESSED_BYTES_MAX)? {
             let Record { offset, timestamp, key, value, headers } = record?;
             let mut hasher = DefaultHasher::new();
-            (timestamp.0, key, value).hash(&mut hasher);
+            key.hash(&mut hasher);
+            let key = hasher.finish();
+            (timestamp.0, &value).hash(&mut hasher);
             headers.into_iter().for_each(|header| (header.name, header.value).hash(&mut hasher));
-            all.push(Digest { offset, hash: hasher.finish() });
+            all.push(Digest { offset, hash: hasher.finish(), key, is_tombstone: value.is_none() });
         }
     }
     Ok(all)

@@ -3,6 +3,7 @@
 //! The `copier` task gives each source broker one `round` at a time: a fetch for all partitions that
 //! the two brokers share, and then their appends. A `cursor` decides what a response means for one
 //! partition, `page` turns the response's bytes into batches, and `digest` compares records.
+//! `policies` decides how far a copy may be compacted.
 
 mod copier;
 mod cursor;
@@ -10,6 +11,7 @@ mod decisions;
 mod digest;
 mod observation;
 mod page;
+mod policies;
 mod round;
 
 pub(super) use self::copier::copy;

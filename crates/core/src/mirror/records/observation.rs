@@ -33,6 +33,11 @@ impl Observation {
         self.end = unchanged_since(self.end, end);
     }
 
+    /// Whether the first copy is still under way, and the source has taken no record since it began.
+    pub(super) fn is_idle_since_start(&self, end: Offset) -> bool {
+        self.goal.is_some() && self.goal == self.caught_up.map(|began| (end, began))
+    }
+
     /// Records a response that arrived at `time`, and after which the copy ends at `copied`.
     pub(super) fn record(&mut self, copied: Offset, stable: Offset, end: Offset, time: Timestamp) {
         let reached = self.goal.take_if(|(goal, _)| *goal <= copied).map(|(_, time)| time);

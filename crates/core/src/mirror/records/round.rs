@@ -11,7 +11,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 use super::cursor::{Cursor, Position};
 use crate::Error;
 use crate::mirror::link::Link;
-use crate::mirror::source::{Connection, Located, Wanted, fetch};
+use crate::mirror::source::{Connection, Fetched, Located, Wanted, fetch};
 
 const PARTITION_BYTES_MAX: usize = 4 << 20;
 /// The limit while a partition only checks its last record. The first batch of a response may
@@ -63,7 +63,12 @@ impl Round {
         let mut response = fetch(&mut connection, &wanted, self.bytes_max).await?;
         self.connection = Some(connection);
         let mut steps = Vec::new();
-        for ((cursor, position), fetched) in ready.into_iter().zip(response.partitions.drain(..)) {
+        let mut has_room = response.throttle.is_zero();
+        for ((cursor, mut position), fetched) in
+            ready.into_iter().zip(response.partitions.drain(..))
+        {
+            position.had_room = has_room;
+            has_room &= !matches!(&fetched, Ok(Fetched::Data(data)) if data.records.0.iter().any(|part| !part.is_empty()));
             let step = async move {
                 // A fetch of the anchor does not reach the next batch.
                 cursor.is_alone &= position.anchor.is_some();

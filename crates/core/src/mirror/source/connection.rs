@@ -64,7 +64,8 @@ impl Connection {
         connection.negotiate().await?;
         match &source.file.sasl {
             Some(settings) => {
-                let lifetime = sasl::log_in(core, &mut connection, settings).await?;
+                let lifetime =
+                    sasl::log_in(core, &mut connection, settings, source.token.as_ref()).await?;
                 connection.expires_at =
                     lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime / 4 * 3));
             }

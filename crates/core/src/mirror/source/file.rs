@@ -1,5 +1,6 @@
 //! The file that describes a source. `docs/mirrors.md` lists its keys.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use std::path::{Path, PathBuf};
@@ -32,10 +33,20 @@ pub(super) struct TlsFiles {
 #[serde(deny_unknown_fields)]
 pub(super) struct Sasl {
     pub(super) mechanism: Mechanism,
+    #[serde(default)]
     pub(super) username: String,
     #[serde(default)]
     pub(super) password: Secret,
     password_file: Option<PathBuf>,
+    token_file: Option<PathBuf>,
+    /// The content of `token_file`.
+    #[serde(skip)]
+    pub(super) token: Secret,
+    pub(super) token_url: Option<String>,
+    pub(super) token_ca: Option<PathBuf>,
+    pub(super) scope: Option<String>,
+    #[serde(default)]
+    pub(super) extensions: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
@@ -46,6 +57,8 @@ pub(super) enum Mechanism {
     ScramSha256,
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
+    #[serde(rename = "OAUTHBEARER")]
+    OAuthBearer,
 }
 
 #[derive(Debug, Deserialize, PartialEq, Eq)]
@@ -95,7 +108,7 @@ impl SourceFile {
             [ca, cert, key].into_iter().flatten().for_each(|path| *path = dir.join(&*path));
         }
         if let Some(sasl) = &mut file.sasl {
-            sasl.password.complete("sasl", dir, sasl.password_file.as_deref())?;
+            sasl.complete(dir)?;
         }
         if let Some(registry) = &mut file.registry {
             registry.ca = registry.ca.take().map(|ca| dir.join(ca));
@@ -109,10 +122,51 @@ impl SourceFile {
     }
 }
 
+impl Sasl {
+    fn complete(&mut self, dir: &Path) -> Result<(), String> {
+        let is_oauth = self.mechanism == Mechanism::OAuthBearer;
+        let is_extension = |(name, value): (&String, &String)| {
+            !name.is_empty()
+                && name != "auth"
+                && name.bytes().all(|byte| byte.is_ascii_alphabetic())
+                && !value.contains(char::is_control)
+        };
+        let has_login = !self.username.is_empty()
+            || self.password != Secret::default()
+            || self.password_file.is_some();
+        self.token_ca = self.token_ca.take().map(|ca| dir.join(ca));
+        let problem = match (&self.token_file, &self.token_url) {
+            (None, None) | (Some(_), Some(_)) if is_oauth => {
+                "set either sasl.token_file or sasl.token_url"
+            }
+            (file, url)
+                if !is_oauth
+                    && (file.is_some() || url.is_some() || !self.extensions.is_empty()) =>
+            {
+                "sasl.token_file, sasl.token_url and sasl.extensions need the mechanism OAUTHBEARER"
+            }
+            (_, None) if self.scope.is_some() || self.token_ca.is_some() => {
+                "sasl.scope and sasl.token_ca need sasl.token_url"
+            }
+            _ if !self.extensions.iter().all(is_extension) => {
+                "each of sasl.extensions needs a name of letters other than auth, and a value without control characters"
+            }
+            (Some(_), _) if has_login => "sasl.token_file replaces the username and the password",
+            (Some(file), _) => {
+                self.token = Secret(read_text(&dir.join(file))?.trim().to_owned());
+                return Ok(());
+            }
+            _ if self.username.is_empty() => "sasl.username is missing",
+            _ => return self.password.complete("sasl", dir, self.password_file.as_deref()),
+        };
+        Err(problem.to_owned())
+    }
+}
+
 impl Mechanism {
     pub(super) const fn scram(self) -> Option<ScramMechanism> {
         match self {
-            Self::Plain => None,
+            Self::Plain | Self::OAuthBearer => None,
             Self::ScramSha256 => Some(ScramMechanism::Sha256),
             Self::ScramSha512 => Some(ScramMechanism::Sha512),
         }

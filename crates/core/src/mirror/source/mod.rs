@@ -9,6 +9,7 @@ mod fetch;
 mod file;
 mod layout;
 mod native;
+mod oauth;
 mod registry;
 mod sasl;
 
@@ -26,6 +27,7 @@ pub(super) use self::fetch::{Bound, Fetched, Wanted, fetch, list_offsets};
 use self::file::SourceFile;
 pub(super) use self::layout::{Layout, Located};
 pub(super) use self::native::Native;
+use self::oauth::Token;
 pub(super) use self::registry::{Registry, encode_segment};
 use crate::outbound::Dialer;
 use crate::request::task_failed;
@@ -40,6 +42,7 @@ const IDLE_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Source {
     file: SourceFile,
+    token: Option<Token>,
     dialer: Dialer,
     native: Option<Native>,
     idle: Mutex<BTreeMap<String, Connection>>,
@@ -48,7 +51,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Reads the source's file. Returns `known` if the file has not changed.
+    /// Reads the source's file. Returns `known` unless the file has changed, or its token is due for renewal.
     pub(super) async fn load(
         core: &Core,
         name: &str,
@@ -59,14 +62,23 @@ impl Source {
         let path =
             core.config.mirror.sources_dir.as_ref().ok_or_else(unset)?.join(format!("{name}.toml"));
         let connector = core.tls.plain_connector(&core.env);
+        let file = core
+            .env
+            .blocking(move || SourceFile::read(&path))
+            .await
+            .map_err(task_failed)?
+            .map_err(on_broker)?;
+        if let Some(known) = known
+            .filter(|known| known.file == file && known.token.as_ref().is_none_or(Token::is_fresh))
+        {
+            return Ok(known);
+        }
+        let token = Token::get(core, file.sasl.as_ref()).await.map_err(on_broker)?;
         let load = move || {
-            let file = SourceFile::read(&path)?;
-            if let Some(known) = known.filter(|known| known.file == file) {
-                return Ok(known);
-            }
             Ok(Arc::new(Self {
                 dialer: dialer::load(&connector, file.tls.as_ref(), &[])?,
-                native: Native::new(&connector, &file)?,
+                native: Native::new(&connector, &file, token.as_ref())?,
+                token,
                 file,
                 idle: Mutex::default(),
                 contacts: Mutex::default(),

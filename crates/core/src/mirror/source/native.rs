@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use tidelog_auth::Credentials;
 use tidelog_raft::Connector;
 use tidelog_tls::ALPN_GRPC;
 
 use super::dialer;
 use super::failed;
 use super::file::SourceFile;
+use super::oauth::Token;
 use crate::Error;
 use crate::cluster::connections::Peers;
 use crate::cluster::forward::{ForwardError, Rpc};
@@ -31,6 +33,7 @@ impl Native {
     pub(super) fn new(
         plain: &Arc<dyn Connector>,
         file: &SourceFile,
+        token: Option<&Token>,
     ) -> Result<Option<Self>, String> {
         let Some(section) = &file.tidelog else { return Ok(None) };
         let mut connections =
@@ -45,7 +48,10 @@ impl Native {
                     "a source with [tidelog] and [sasl] sections also needs [tls]".to_owned()
                 );
             }
-            connections.log_in(&sasl.username, &sasl.password.0);
+            connections.log_in(&match token {
+                Some(token) => format!("Bearer {}", token.text.0),
+                None => Credentials::basic_header(&sasl.username, &sasl.password.0),
+            });
         }
         Ok(Some(Self {
             connections,

@@ -1,4 +1,4 @@
-//! Logs in to a source's broker with SASL PLAIN or SCRAM.
+//! Logs in to a source's broker with SASL PLAIN, SCRAM or OAUTHBEARER.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use tidelog_kafka::messages::{
 use tidelog_types::user::ScramMechanism;
 
 use super::file::Sasl;
+use super::oauth::Token;
 use super::{Connection, failed};
 use crate::request::task_failed;
 use crate::{Core, Error};
@@ -18,9 +19,11 @@ pub(super) async fn log_in(
     core: &Core,
     connection: &mut Connection,
     settings: &Sasl,
+    token: Option<&Token>,
 ) -> Result<Option<Duration>, Error> {
     let scram = settings.mechanism.scram();
-    let name = scram.map_or("PLAIN", ScramMechanism::name);
+    let name =
+        scram.map_or(if token.is_some() { "OAUTHBEARER" } else { "PLAIN" }, ScramMechanism::name);
     let handshake = connection.call(&SaslHandshakeRequest { mechanism: name.to_owned() }).await?;
     if handshake.error_code != 0 {
         let offered = handshake.mechanisms.join(", ");
@@ -29,14 +32,37 @@ pub(super) async fn log_in(
             connection.address()
         )));
     }
-    let last = match scram {
-        Some(mechanism) => prove(core, connection, settings, mechanism).await?,
-        None => {
+    let last = match (scram, token) {
+        (_, Some(token)) => present(connection, settings, token).await?,
+        (Some(mechanism), _) => prove(core, connection, settings, mechanism).await?,
+        (None, None) => {
             send(connection, settings, format!("\0{}\0{}", settings.username, settings.password.0))
                 .await?
         }
     };
     Ok(u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis))
+}
+
+/// Sends a token (RFC 7628). The server explains a refusal in a challenge, instead of an error code.
+async fn present(
+    connection: &mut Connection,
+    settings: &Sasl,
+    token: &Token,
+) -> Result<SaslAuthenticateResponse, Error> {
+    let extensions = String::from_iter(
+        settings.extensions.iter().map(|(name, value)| format!("{name}={value}\x01")),
+    );
+    let message = format!("n,,\x01auth=Bearer {}\x01{extensions}\x01", token.text.0);
+    let response = connection.call(&SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
+    if response.error_code == 0 && response.auth_bytes.is_empty() {
+        return Ok(response);
+    }
+    let challenge = String::from_utf8_lossy(&response.auth_bytes);
+    Err(failed(format!(
+        "{} refused the token: {challenge}{}",
+        connection.address(),
+        response.error_message.as_deref().unwrap_or_default()
+    )))
 }
 
 async fn prove(

@@ -2,27 +2,72 @@
 //!
 //! It copies effective values, because the two clusters' defaults differ.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_kafka::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
+use tidelog_kafka::messages::DescribeConfigsRequest;
+use tidelog_kafka::messages::describe_configs::{
+    DescribeConfigsResource, DescribeConfigsResourceResult as SourceConfig, DescribeConfigsResult,
+};
 use tidelog_state::metadata::{ConfigSpec, ConfigType, ScopedConfig};
+use tidelog_types::inventory::{Kind, Path};
+
+use crate::Error;
+use crate::mirror::link::Link;
+use crate::mirror::source::Layout;
 
 /// Kafka's `config_source` for a value that is set on the topic.
 const SET_ON_TOPIC: i8 = 1;
-/// The configs that describe a cluster's own brokers, and not the topic's records.
-const LOCAL_PREFIXES: &[&str] = &[
-    "durability",
-    "leader.",
-    "follower.",
-    "min.insync.",
-    "unclean.",
-    "remote.",
-    "local.retention.",
-];
+const RESOURCES_PER_REQUEST: usize = 100;
+
+/// A resource type of `DescribeConfigs`.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::mirror) enum Resource {
+    Topic = 2,
+    Group = 32,
+}
+
+/// Reads the configs of the source's topics or groups, by name.
+pub(in crate::mirror) async fn describe(
+    link: &Link,
+    layout: &Layout,
+    resource: Resource,
+    names: Vec<String>,
+) -> Result<BTreeMap<String, DescribeConfigsResult>, Error> {
+    let by_name = |name: &String| DescribeConfigsResource {
+        resource_type: resource as i8,
+        resource_name: name.clone(),
+        configuration_keys: None,
+    };
+    let mut described = BTreeMap::new();
+    for names in names.chunks(RESOURCES_PER_REQUEST) {
+        let request = DescribeConfigsRequest {
+            resources: names.iter().map(by_name).collect(),
+            ..Default::default()
+        };
+        let results = link.call(&layout.contact, &request).await?.results;
+        described.extend(results.into_iter().map(|result| (result.resource_name.clone(), result)));
+    }
+    Ok(described)
+}
+
+/// Whether a config is one of the limits of retention.
+pub(in crate::mirror) fn is_retention(name: &str) -> bool {
+    name.starts_with("retention.")
+}
+
+/// Whether a change could remove records that the `local` configs keep.
+pub(super) fn may_remove_more(local: &[ScopedConfig], name: &str, value: &str) -> bool {
+    let limit = |text: &str| text.parse().unwrap_or(u64::MAX);
+    name == "cleanup.policy"
+        || is_retention(name)
+            && local
+                .iter()
+                .any(|config| config.spec.name() == name && limit(value) < limit(&config.value()))
+}
 
 /// The overrides that make `local` behave like `source`. Adds to `lacking` the configs that are set
 /// on the source's topic, but have no effect here.
-pub(super) fn differences(
+pub(in crate::mirror) fn differences(
     source: &[SourceConfig],
     local: &[ScopedConfig],
     lacking: &mut BTreeSet<String>,
@@ -31,7 +76,7 @@ pub(super) fn differences(
     for SourceConfig { name, value, config_source, .. } in source {
         let is_explicit = *config_source == SET_ON_TOPIC;
         // Kafka's default segment size suits its own log.
-        if LOCAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        if !Kind::of_config(name).is_carried_by(Path::Promotion)
             || name == "segment.bytes" && !is_explicit
         {
             continue;

@@ -1,196 +1,311 @@
 //! Copies a source's schemas with their ids and versions.
 //!
-//! Soft-deleted versions are copied too, because old records carry their ids. A version that the
-//! source deletes permanently stays here.
+//! Old records carry the ids of deleted schemas, so an id that is known here stays known. A version that the
+//! source deletes permanently is soft-deleted, and one whose number it reuses moves to `SUBJECT.diverged`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
-use tidelog_proto::v1;
-use tidelog_state::metadata::{SCHEMAS_BYTES_MAX, SUBJECTS_MAX, VERSIONS_MAX};
+use futures_util::FutureExt;
+use tidelog_state::metadata::{
+    Command, MirrorChange, SCHEMAS_BYTES_MAX, SchemaChange, Section, Setting, StoredSchema,
+    SubjectVersion,
+};
+use tidelog_types::inventory::Kind;
 use tidelog_types::schema::SchemaId;
 
-use super::Findings;
+use super::subjects::{self, Version, Versions};
+use super::{Pass, Run};
 use crate::Error;
-use crate::mirror::link::Link;
-use crate::mirror::source::{Registry, encode_segment, failed};
-use crate::schemas::Setting;
+use crate::mirror::ledger;
+use crate::mirror::link::{Link, propose};
+use crate::mirror::source::Registry;
+use crate::security::audit::changes::Change;
 
-/// The versions that are known to be the same in both registries, so that they are not read again.
-pub(super) type Memory = BTreeSet<(String, u32)>;
+/// The versions that are known to be the same in both registries, by subject.
+pub(super) type Memory = BTreeMap<String, Versions>;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SourceVersion {
-    id: u32,
-    schema: String,
-    #[serde(default)]
-    schema_type: String,
-    references: Option<Vec<SourceReference>>,
+/// A version of a subject. Sorting by id puts references first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key<'a> {
+    id: SchemaId,
+    subject: &'a str,
+    number: u32,
 }
 
-#[derive(Deserialize)]
-struct SourceReference {
-    name: String,
-    subject: String,
-    version: u32,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SourceConfig {
-    compatibility_level: Option<String>,
-}
-
-/// What differs between the two registries.
-#[derive(Default)]
-struct Differences {
-    /// By id, which puts references first.
-    unseen: BTreeMap<(u32, String, u32), v1::Schema>,
-    bytes: usize,
-    deleted: Vec<(String, u32)>,
-}
-
-pub(super) async fn copy(
-    link: &Link,
-    verified: &mut Memory,
-    findings: &mut Findings,
-) -> Result<(), Error> {
+pub(super) async fn copy(run: &Run<'_>, verified: &mut Memory) -> Result<(), Error> {
+    let link = run.link;
     if !link.settings.copies_schemas {
         return Ok(());
+    } else if link.is_native() {
+        reserve_ids(run, link.export(Default::default()).await?.last_schema_id).await?;
     }
     let mut registry = Registry::of(&link.core, &link.source).await?;
-    let subjects = subjects(&mut registry, findings).await?;
-    let mut differences = Differences::default();
-    let earlier = std::mem::take(verified);
-    for subject in &subjects {
-        differences.add(link, &mut registry, subject, &earlier, verified).await?;
+    let source = read(run, &mut registry, std::mem::take(verified)).await?;
+    let mut versions = BTreeMap::new();
+    for (subject, all) in &source {
+        versions.extend(
+            all.iter().map(|(&number, version)| (Key { id: version.id, subject, number }, version)),
+        );
     }
-    differences.store(link, verified, findings).await;
-    copy_compatibility(link, &mut registry, None).await?;
-    for subject in &subjects {
-        copy_compatibility(link, &mut registry, Some(subject)).await?;
+    reserve_ids(run, versions.last_key_value().map_or(0, |(key, _)| key.id.0)).await?;
+    for (key, version) in versions.iter().rev() {
+        make_room(run, *key, version).await;
+    }
+    let mut copied = Vec::new();
+    for (key, version) in &versions {
+        if store(run, *key, version).await? {
+            copied.push(key.encode());
+            verified
+                .entry(key.subject.to_owned())
+                .or_default()
+                .insert(key.number, Version { schema: None, ..**version });
+        }
+    }
+    let stale = ledger::removed(&run.ledger, Section::SchemaVersions, |key| {
+        Key::decode(key).and_then(|key| key.find(link)).is_none()
+    });
+    run.record(Section::SchemaVersions, [ledger::added(copied), stale].concat()).await?;
+    follow_deletions(run, &versions).await;
+    copy_settings(run, &mut registry, None).await?;
+    for subject in source.keys() {
+        copy_settings(run, &mut registry, Some(subject)).await?;
     }
     Ok(())
 }
 
-pub(in crate::mirror) async fn subjects(
+async fn read(
+    run: &Run<'_>,
     registry: &mut Registry,
-    findings: &mut Findings,
-) -> Result<Vec<String>, Error> {
-    let missing = || failed("the registry has no /subjects: check registry.url");
-    let subjects: Vec<String> =
-        registry.get("/subjects?deleted=true").await?.ok_or_else(missing)?;
-    let (in_contexts, subjects): (Vec<_>, Vec<_>) =
-        subjects.into_iter().partition(|subject| subject.starts_with(":."));
-    if let Some(subject) = in_contexts.first() {
-        findings
-            .note(format_args!("subjects in schema contexts are not copied, such as {subject}"));
-    }
-    if subjects.len() > SUBJECTS_MAX {
-        return Err(failed(format!("the source has more than {SUBJECTS_MAX} subjects")));
-    }
-    Ok(subjects)
-}
-
-impl Differences {
-    async fn add(
-        &mut self,
-        link: &Link,
-        registry: &mut Registry,
-        subject: &str,
-        earlier: &Memory,
-        verified: &mut Memory,
-    ) -> Result<(), Error> {
-        let path = format!("/subjects/{}/versions", encode_segment(subject));
-        // In the other order, a version that is registered in between would count as deleted.
-        let all: BTreeSet<u32> =
-            registry.get(&format!("{path}?deleted=true")).await?.unwrap_or_default();
-        let live: BTreeSet<u32> = registry.get(&path).await?.unwrap_or_default();
-        let machine = link.cluster.machine();
-        for number in &all {
-            if all.len() > VERSIONS_MAX || self.bytes > 2 * SCHEMAS_BYTES_MAX {
-                return Err(failed("the source has more schemas than this registry can hold"));
-            }
-            let key = (subject.to_owned(), *number);
-            let local =
-                machine.schemas().subject(subject).and_then(|subject| subject.versions.get(number));
-            if !live.contains(number) && local.is_none_or(|local| !local.is_deleted) {
-                self.deleted.push(key.clone());
-            }
-            if local.is_some() && earlier.contains(&key) {
-                verified.insert(key);
-            } else if let Some(version) =
-                registry.get::<SourceVersion>(&format!("{path}/{number}?deleted=true")).await?
-            {
-                let references = version.references.into_iter().flatten();
-                let references = references.map(|SourceReference { name, subject, version }| {
-                    v1::SchemaReference { name, subject, version }
-                });
-                let schema = v1::Schema {
-                    format: version.schema_type,
-                    text: version.schema,
-                    references: references.collect(),
-                };
-                self.bytes +=
-                    subject.len() + prost::Message::encoded_len(&schema) + size_of::<v1::Schema>();
-                self.unseen.insert((version.id, key.0, key.1), schema);
-            }
-        }
-        Ok(())
-    }
-
-    async fn store(mut self, link: &Link, verified: &mut Memory, findings: &mut Findings) {
-        let session = link.core.own_session();
-        let mut is_complete = true;
-        for ((id, subject, number), schema) in self.unseen {
-            match session.schemas().copy(&subject, &schema, SchemaId(id), number).await {
-                Ok(()) => _ = verified.insert((subject, number)),
-                Err(err) => {
-                    is_complete = false;
-                    findings.problem(format_args!(
-                        "cannot copy version {number} of subject {subject}: {}",
-                        err.error.message
-                    ));
-                }
-            }
-        }
-        // A missing schema may refer to a deleted version, and a schema goes before its references.
-        self.deleted.retain(|key| is_complete && verified.contains(key));
-        let machine = link.cluster.machine();
-        self.deleted.sort_by_key(|(subject, number)| {
-            Some(machine.schemas().subject(subject)?.versions.get(number)?.id)
+    mut verified: Memory,
+) -> Result<Memory, Error> {
+    let mut names = subjects::list(run, registry).await?;
+    // A listing can skip a subject between two pages, so it proves no deletion.
+    names.extend(
+        copied_keys(run).filter(|key| key.is_live(run.link)).map(|key| key.subject.to_owned()),
+    );
+    let mut room = 2 * SCHEMAS_BYTES_MAX;
+    let mut source = Memory::new();
+    for name in names {
+        let mut known =
+            verified.remove(&name).filter(|_| run.pass == Pass::Periodic).unwrap_or_default();
+        known.retain(|&number, known| {
+            Key { id: known.id, subject: &name, number }
+                .find(run.link)
+                .is_some_and(|local| local.is_deleted == known.is_deleted)
         });
-        for (subject, number) in self.deleted.into_iter().rev() {
-            if let Err(err) = session.schemas().delete(&subject, Some(number), false).await {
-                findings.note(format_args!(
-                    "version {number} of subject {subject} is deleted only at the source: {}",
-                    err.error.message
-                ));
+        let versions = subjects::versions(registry, &name, known, &mut room).await?;
+        source.insert(name, versions);
+    }
+    Ok(source)
+}
+
+async fn reserve_ids(run: &Run<'_>, last: u32) -> Result<(), Error> {
+    let link = run.link;
+    if run.pass != Pass::Compare
+        && ledger::is_replicated(&link.cluster)
+        && last > link.ledger().last_schema_id()
+    {
+        link.change(MirrorChange::ReserveSchemaIds(last)).await?;
+    }
+    Ok(())
+}
+
+/// Removes a local version that is in the way of the source's, if it is a copy or this cluster has rejoined.
+async fn make_room(run: &Run<'_>, key: Key<'_>, source: &Version) {
+    let link = run.link;
+    let Some(local) = key.occupant(link) else { return };
+    let old = Key { id: local.id, ..key };
+    let was_copied = run.ledger.has(Section::SchemaVersions, &old.encode());
+    let is_in_the_way = old != key || local.is_deleted && !source.is_deleted;
+    if !is_in_the_way || !(was_copied || run.has_rejoined()) {
+        return;
+    }
+    let replace = async {
+        let subject = &format!("{}.diverged", key.subject);
+        let saved = Key { id: old.id, subject, number: old.id.0 };
+        let tables = std::sync::Arc::clone(link.cluster.machine().schemas());
+        if let Some(schema) =
+            tables.schema(old.id).filter(|_| old != key && saved.find(link).is_none())
+        {
+            let revision = tables.revision(subject);
+            change(
+                link,
+                subject,
+                "RegisterSchema",
+                SchemaChange::Register {
+                    subject: subject.clone(),
+                    revision,
+                    schema: StoredSchema::clone(schema),
+                    id: Some(old.id),
+                    version: Some(saved.number),
+                },
+            )
+            .await?;
+            if was_copied || local.is_deleted {
+                saved.delete(link, false).await?;
+            }
+        }
+        old.delete(link, true).await
+    };
+    run.about(Kind::Schemas).apply(key.to_string(), replace.boxed()).await;
+}
+
+/// Returns whether the version is the same in both registries now.
+async fn store(run: &Run<'_>, key: Key<'_>, version: &Version) -> Result<bool, Error> {
+    let Key { id, subject, number } = key;
+    if version.has_rules {
+        subjects::ask_about_rules(run, subject);
+    }
+    let Some(schema) = &version.schema else { return Ok(true) };
+    let session = run.link.core.own_session();
+    let registry = session.schemas();
+    let scope = run.about(Kind::Schemas);
+    match registry.has_copy(subject, schema, id, number).boxed().await {
+        Ok(true) => Ok(true),
+        Ok(false) => {
+            let copy =
+                async { registry.copy(subject, schema, id, number).await.map_err(|err| err.error) };
+            Ok(scope.apply(key.to_string(), copy.boxed()).await)
+        }
+        Err(err) if err.problem.is_none() => Err(err.error),
+        Err(err) => {
+            scope.ask(&key.item(), format_args!("cannot copy {key}: {}", err.error.message));
+            Ok(false)
+        }
+    }
+}
+
+/// Soft-deletes what the source has deleted, each schema before its references.
+async fn follow_deletions(run: &Run<'_>, source: &BTreeMap<Key<'_>, &Version>) {
+    // A schema that is still missing may refer to a deleted version.
+    if super::failure(&run.found(), &[]).is_some() {
+        return;
+    }
+    let mut deleted = BTreeSet::from_iter(copied_keys(run).chain(source.keys().copied()));
+    deleted.retain(|key| {
+        key.is_live(run.link) && source.get(key).is_none_or(|version| version.is_deleted)
+    });
+    let scope = run.about(Kind::SchemaHistory);
+    for key in deleted.into_iter().rev() {
+        let machine = run.link.cluster.machine();
+        let tables = machine.schemas();
+        let user = tables
+            .referring_to(key.subject, key.number)
+            .find(|id| tables.uses(*id).any(|(_, _, version)| !version.is_deleted));
+        match user {
+            Some(id) => scope.note(format_args!(
+                "{key} is deleted only at the source, because schema {id} refers to it"
+            )),
+            None => {
+                _ = scope
+                    .apply(format!("the deletion of {key}"), key.delete(run.link, false).boxed())
+                    .await
             }
         }
     }
 }
 
-async fn copy_compatibility(
-    link: &Link,
+async fn copy_settings(
+    run: &Run<'_>,
     registry: &mut Registry,
     subject: Option<&str>,
 ) -> Result<(), Error> {
-    let path = subject.map_or_else(
-        || "/config".to_owned(),
-        |subject| format!("/config/{}", encode_segment(subject)),
-    );
-    let config: Option<SourceConfig> = registry.get(&path).await?;
-    let level = config.and_then(|config| config.compatibility_level?.parse().ok());
-    let tables = std::sync::Arc::clone(link.cluster.machine().schemas());
-    if level.unwrap_or(tables.compatibility(None)) == tables.compatibility(subject) {
-        return Ok(());
+    let mut source = subjects::settings(run, registry, subject).await?;
+    let mut local = run.link.cluster.machine().schemas().settings(subject);
+    for defaults in [&mut source, &mut local].into_iter().filter(|_| subject.is_none()) {
+        defaults.compatibility.get_or_insert_default();
+        defaults.mode.get_or_insert_default();
     }
-    let session = link.core.own_session();
-    session
-        .schemas()
-        .configure(subject, Setting::Compatibility(level), false)
+    let level = (source.compatibility != local.compatibility)
+        .then_some(Setting::Compatibility(source.compatibility));
+    let mode =
+        (source.mode != local.mode && run.link.is_native()).then_some(Setting::Mode(source.mode));
+    let name = subject.unwrap_or("*");
+    for setting in level.into_iter().chain(mode) {
+        let configure = change(
+            run.link,
+            name,
+            "ConfigureSchemas",
+            SchemaChange::Configure(subject.map(str::to_owned), setting),
+        );
+        run.about(Kind::Schemas)
+            .apply(format!("the settings of subject {name}"), configure.boxed())
+            .await;
+    }
+    Ok(())
+}
+
+/// Changes the registry in any mode.
+async fn change(
+    link: &Link,
+    subject: &str,
+    action: &'static str,
+    change: SchemaChange,
+) -> Result<(), Error> {
+    propose(&link.cluster, &Command::ChangeSchemas { change }).await?;
+    link.core.own_session().audit_own(vec![Change::new(
+        action,
+        "Subject",
+        subject,
+        format_args!("mirror={}", link.name),
+    )]);
+    Ok(())
+}
+
+fn copied_keys<'a>(run: &'a Run<'_>) -> impl Iterator<Item = Key<'a>> {
+    run.ledger.section(Section::SchemaVersions).filter_map(|(key, _)| Key::decode(key))
+}
+
+impl<'a> Key<'a> {
+    fn encode(self) -> String {
+        format!("{} {} {}", self.number, self.id, self.subject)
+    }
+
+    fn decode(text: &'a str) -> Option<Self> {
+        let mut parts = text.splitn(3, ' ');
+        Some(Self {
+            number: parts.next()?.parse().ok()?,
+            id: SchemaId(parts.next()?.parse().ok()?),
+            subject: parts.next()?,
+        })
+    }
+
+    fn item(self) -> String {
+        format!("subject:{}", self.subject)
+    }
+
+    /// The local version with this number, whatever its id.
+    fn occupant(self, link: &Link) -> Option<SubjectVersion> {
+        link.cluster.machine().schemas().subject(self.subject)?.versions.get(&self.number).copied()
+    }
+
+    fn find(self, link: &Link) -> Option<SubjectVersion> {
+        self.occupant(link).filter(|local| local.id == self.id)
+    }
+
+    fn is_live(self, link: &Link) -> bool {
+        self.find(link).is_some_and(|local| !local.is_deleted)
+    }
+
+    async fn delete(self, link: &Link, is_permanent: bool) -> Result<(), Error> {
+        let revision = link.cluster.machine().schemas().revision(self.subject);
+        change(
+            link,
+            self.subject,
+            "DeleteSchemas",
+            SchemaChange::Delete {
+                subject: self.subject.to_owned(),
+                revision,
+                versions: [self.number].into(),
+                is_permanent,
+            },
+        )
         .await
-        .map_err(|err| err.error)
+    }
+}
+
+impl std::fmt::Display for Key<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "version {} of subject {}", self.number, self.subject)
+    }
 }

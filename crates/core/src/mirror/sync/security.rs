@@ -1,100 +1,98 @@
 //! Copies a source's ACLs, and from Tidelog also its users, tokens and quotas.
 //!
-//! The metadata remembers what the mirror has copied. So a revocation at the source takes effect
-//! here too, and this cluster's own users and ACLs stay as they are.
+//! The metadata remembers the source's entries as the mirror has copied them. That is the base of a
+//! three-way merge: the source's changes take effect here, and so do this cluster's own. In particular,
+//! access that either side has removed never returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_kafka::messages::DescribeAclsRequest;
-use tidelog_proto::v1::{self, ExportToMirrorRequest};
-use tidelog_state::metadata::{MirrorChange, SecurityChange, SecurityTables, Token};
-use tidelog_types::Timestamp;
-use tidelog_types::acl::{Acl, Permission};
+use futures_util::FutureExt;
+use tidelog_proto::v1::ExportToMirrorRequest;
+use tidelog_state::metadata::{MirrorChange, SecurityChange, SecurityTables, Token, User};
+use tidelog_types::acl::Acl;
+use tidelog_types::inventory::Kind;
 use tracing::info;
 
-use super::Findings;
+use super::acls::{self, is_grant};
+use super::{Pass, Run};
 use crate::Error;
 use crate::mirror::link::{Link, find};
-use crate::mirror::source::{Layout, check, failed};
+use crate::mirror::source::{Layout, failed};
 use crate::security::audit::changes::Change;
 
-/// The value of a filter's field that matches everything.
-const ANY: i8 = 1;
-const CHANGES_PER_COMMAND: usize = 1_000;
+pub(in crate::mirror) const CHANGES_PER_COMMAND: usize = 1_000;
 
-/// This cluster's tables, and the part of them that the mirror has copied.
+/// This cluster's tables, and what the mirror has copied.
 struct Local<'a> {
+    run: &'a Run<'a>,
     all: &'a SecurityTables,
     copied: &'a SecurityTables,
+    /// What all mirrors of the same source have copied.
+    bases: Vec<&'a SecurityTables>,
 }
 
-pub(super) async fn copy(
-    link: &Link,
-    layout: &Layout,
-    findings: &mut Findings,
-) -> Result<(), Error> {
-    let acls = acls(link, layout, findings).await?;
+pub(super) async fn copy(run: &Run<'_>, layout: &Layout) -> Result<(), Error> {
+    let link = run.link;
+    let acls = if link.settings.copies_acls { Some(acls::read(run, layout).await?) } else { None };
     let users = users(link).await?;
     let machine = link.cluster.machine();
-    let local = Local { all: machine.security(), copied: &find(&machine, &link.name)?.copied };
-    let mut changes = acls.map(|acls| local.acl_changes(&acls)).unwrap_or_default();
+    let siblings = machine
+        .mirrors()
+        .all()
+        .values()
+        .filter(|mirror| mirror.settings.source_cluster == link.settings.source_cluster);
+    let local = Local {
+        run,
+        all: machine.security(),
+        copied: &find(&machine, &link.name)?.copied,
+        bases: siblings.map(|mirror| &mirror.copied).collect(),
+    };
+    let mut changes =
+        acls.map(|acls| local.acl_changes(layout, acls, users.as_ref())).unwrap_or_default();
     if let Some(source) = users {
-        changes.extend(local.user_changes(&source, link.core.now(), findings));
+        changes.extend(local.user_changes(&source));
         changes.extend(local.quota_changes(&source));
     }
-    for changes in changes.chunks(CHANGES_PER_COMMAND) {
-        link.change(MirrorChange::CopySecurity(changes.to_vec())).await?;
-        info!(
-            mirror = link.name,
-            changes = changes.len(),
-            "copied changes to users, tokens, ACLs or quotas"
-        );
-
-        link.core.own_session().audit_own(changes.iter().map(Change::from).collect());
+    let is_comparison = run.pass == Pass::Compare;
+    for changes in changes.chunks(if is_comparison { 1 } else { CHANGES_PER_COMMAND }) {
+        let (kind, what) = describe(&changes[0]);
+        // No grant may follow a denial that has failed.
+        if !run.about(kind).apply(what, store(link, changes).boxed()).await && !is_comparison {
+            break;
+        }
     }
     Ok(())
 }
 
-/// The source's ACLs, if the mirror copies them.
-pub(in crate::mirror) async fn acls(
-    link: &Link,
-    layout: &Layout,
-    findings: &mut Findings,
-) -> Result<Option<BTreeSet<Acl>>, Error> {
-    if !link.settings.copies_acls {
-        return Ok(None);
-    }
-    let request = DescribeAclsRequest {
-        resource_type_filter: ANY,
-        pattern_type_filter: ANY,
-        operation: ANY,
-        permission_type: ANY,
-        ..Default::default()
-    };
-    let response = link.call(&layout.contact, &request).await?;
-    check(response.error_code, "describe its ACLs")?;
-    let mut acls = BTreeSet::new();
-    for resource in response.resources {
-        for entry in resource.acls {
-            let acl = Acl::try_from(v1::Acl {
-                principal: entry.principal.clone(),
-                resource_type: resource.resource_type.into(),
-                name: resource.resource_name.clone(),
-                pattern_type: resource.pattern_type.into(),
-                host: entry.host,
-                operation: entry.operation.into(),
-                permission: entry.permission_type.into(),
-            });
-            match acl.and_then(|acl| acl.validate().map(|()| acl).map_err(failed)) {
-                Ok(acl) => _ = acls.insert(acl),
-                Err(error) => findings.note(format_args!(
-                    "an ACL of {} on {} is not copied: {}",
-                    entry.principal, resource.resource_name, error.message
-                )),
-            }
+async fn store(link: &Link, changes: &[SecurityChange]) -> Result<(), Error> {
+    link.change(MirrorChange::CopySecurity(changes.to_vec())).await?;
+    info!(
+        mirror = link.name,
+        changes = changes.len(),
+        "copied changes to users, tokens, ACLs or quotas"
+    );
+    link.core.own_session().audit_own(changes.iter().map(Change::from).collect());
+    Ok(())
+}
+
+/// What a change is about.
+pub(in crate::mirror) fn describe(change: &SecurityChange) -> (Kind, String) {
+    match change {
+        SecurityChange::AddUser(name)
+        | SecurityChange::DeleteUser(name)
+        | SecurityChange::SetVerifier(name, _)
+        | SecurityChange::DeleteVerifier(name, _) => (Kind::Users, format!("user {name}")),
+        SecurityChange::AddToken(Token { id, .. }) | SecurityChange::DeleteToken(id) => {
+            (Kind::Tokens, format!("token {id:016x}"))
         }
+        SecurityChange::AddAcl(acl) | SecurityChange::DeleteAcl(acl) => {
+            (Kind::Acls, format!("the ACL {acl}"))
+        }
+        SecurityChange::SetQuota(user, key, _) => {
+            (Kind::Quotas, format!("the quota {} of user {user:?}", key.name()))
+        }
+        _ => (Kind::Acls, "the ACLs".to_owned()),
     }
-    Ok(Some(acls))
 }
 
 /// The source's users, tokens and quotas, if the mirror copies them.
@@ -102,76 +100,48 @@ pub(in crate::mirror) async fn users(link: &Link) -> Result<Option<SecurityTable
     if !link.settings.copies_users {
         return Ok(None);
     }
-    let exported = link
-        .source
-        .native()?
-        .call(&ExportToMirrorRequest { users: true, ..Default::default() })
-        .await?;
-    link.check_cluster(&exported.cluster_id)?;
+    let exported = link.export(ExportToMirrorRequest { users: true, ..Default::default() }).await?;
     SecurityTables::decode(&exported.users).map(Some).map_err(failed)
-}
-
-/// After a rejoin, takes over the entries that the source's mirror `theirs` once copied from here.
-/// Otherwise a user that was deleted there during the outage would return with the failback.
-pub(in crate::mirror) async fn inherit(link: &Link, theirs: &str) -> Result<(), Error> {
-    let machine = link.cluster.machine();
-    let settings = &find(&machine, &link.name)?.settings;
-    if !settings.copies_users && !settings.copies_acls {
-        return Ok(());
-    }
-    let request = ExportToMirrorRequest { users: false, copied_by: theirs.to_owned() };
-    let exported = link.source.native()?.call(&request).await?;
-    link.check_cluster(&exported.cluster_id)?;
-    let copied = SecurityTables::decode(&exported.copied).map_err(failed)?;
-    for changes in shared(&copied, link.cluster.machine().security()).chunks(CHANGES_PER_COMMAND) {
-        link.change(MirrorChange::CopySecurity(changes.to_vec())).await?;
-    }
-    Ok(())
-}
-
-/// The changes that add what both tables have.
-fn shared(copied: &SecurityTables, local: &SecurityTables) -> Vec<SecurityChange> {
-    let local_acls = BTreeSet::from_iter(local.acls().iter());
-    let local_quotas = BTreeSet::from_iter(local.quotas());
-    let users = copied.users().filter(|(name, _)| local.user(name).is_some());
-    let tokens = copied.tokens().filter(|token| local.token(token.id) == Some(token));
-    let acls = copied.acls().iter().filter(|acl| local_acls.contains(acl));
-    let quotas = copied.quotas().filter(|quota| local_quotas.contains(quota));
-    users
-        .map(|(name, _)| SecurityChange::AddUser(name.to_owned()))
-        .chain(tokens.cloned().map(SecurityChange::AddToken))
-        .chain(acls.cloned().map(SecurityChange::AddAcl))
-        .chain(
-            quotas.map(|(key, user, value)| {
-                SecurityChange::SetQuota(user.to_owned(), key, Some(value))
-            }),
-        )
-        .collect()
 }
 
 impl Local<'_> {
     /// The changes that take a permission away come first, in case they need several commands.
-    fn acl_changes(&self, source: &BTreeSet<Acl>) -> Vec<SecurityChange> {
+    fn acl_changes(
+        &self,
+        layout: &Layout,
+        mut wanted: BTreeSet<Acl>,
+        users: Option<&SecurityTables>,
+    ) -> Vec<SecurityChange> {
         let all = BTreeSet::from_iter(self.all.acls().iter());
-
-        let added = source.iter().filter(|acl| !all.contains(acl));
-        let added = added
-            .map(|acl| (acl.permission == Permission::Allow, SecurityChange::AddAcl(acl.clone())));
-        let removed = self.copied.acls().iter().filter(|acl| !source.contains(acl));
-        let removed = removed.map(|acl| {
-            (acl.permission == Permission::Deny, SecurityChange::DeleteAcl(acl.clone()))
-        });
-        let mut changes = Vec::from_iter(added.chain(removed));
+        let base = BTreeSet::from_iter(self.bases.iter().flat_map(|base| base.acls().iter()));
+        let is_of_deleted_user = |acl: &Acl| {
+            acl.principal.strip_prefix("User:").zip(users).is_some_and(|(name, source)| {
+                self.copied.user(name).is_some() && source.user(name).is_none()
+            })
+        };
+        let held =
+            base.intersection(&all).copied().filter(|acl| !is_of_deleted_user(acl)).collect();
+        acls::spare_promoted(self.run, layout, &held, &mut wanted);
+        acls::note_own(
+            self.run,
+            layout,
+            all.difference(&base).copied().filter(|acl| !wanted.contains(acl)),
+        );
+        let mut changes = Vec::new();
+        for acl in wanted.iter().filter(|acl| !all.contains(acl)) {
+            match SecurityChange::AddAcl(acl.clone()) {
+                change if is_grant(acl) && base.contains(acl) => self.stay_deleted(&change),
+                change => changes.push((is_grant(acl), change)),
+            }
+        }
+        let removed = self.copied.acls().iter().filter(|acl| !wanted.contains(acl));
+        changes.extend(removed.map(|acl| (!is_grant(acl), SecurityChange::DeleteAcl(acl.clone()))));
         changes.sort_by_key(|(grants, _)| *grants);
         changes.into_iter().map(|(_, change)| change).collect()
     }
 
-    fn user_changes(
-        &self,
-        source: &SecurityTables,
-        now: Timestamp,
-        findings: &mut Findings,
-    ) -> Vec<SecurityChange> {
+    fn user_changes(&self, source: &SecurityTables) -> Vec<SecurityChange> {
+        let scope = self.run.about(Kind::Users);
         let gone = self.copied.users().filter(|(name, _)| source.user(name).is_none());
         let mut changes =
             Vec::from_iter(gone.map(|(name, _)| SecurityChange::DeleteUser(name.to_owned())));
@@ -182,44 +152,47 @@ impl Local<'_> {
         let mut followed = BTreeSet::new();
         for (name, user) in source.users() {
             let local = self.all.user(name);
+            let base = self.copied.user(name);
             // After a failback, the same credential shows that it is the same user.
             let is_same = with_shared_token.contains(name)
                 || local == Some(user) && user.verifiers().len() > 0;
-            if local.is_some() && self.copied.user(name).is_none() && !is_same {
-                findings.note(format_args!(
+            if local.is_none() && self.bases.iter().any(|base| base.user(name).is_some()) {
+                self.stay_deleted(&SecurityChange::AddUser(name.to_owned()));
+                continue;
+            } else if local.is_some() && base.is_none() && !is_same {
+                scope.note(format_args!(
                     "user {name} is not copied, because it already exists here"
                 ));
                 continue;
+            } else if base != Some(user) {
+                changes.extend(replacement(name, [local, base], user));
+            } else if local != Some(user) {
+                scope.differ(format_args!(
+                    "user {name} keeps the password that was set here, until the source changes it"
+                ));
             }
             followed.insert(name);
-            if local != Some(user) || self.copied.user(name).is_none() {
-                changes.push(SecurityChange::AddUser(name.to_owned()));
-                let old = local
-                    .into_iter()
-                    .flat_map(|local| local.verifiers())
-                    .filter(|old| user.verifier(old.mechanism).is_none());
-                changes.extend(
-                    old.map(|old| SecurityChange::DeleteVerifier(name.to_owned(), old.mechanism)),
-                );
-                changes.extend(
-                    user.verifiers()
-                        .map(|new| SecurityChange::SetVerifier(name.to_owned(), (**new).clone())),
-                );
+        }
+        let now = self.run.link.core.now();
+        for token in source.tokens().filter(|token| {
+            followed.contains(token.user.as_str())
+                && token.expires.is_none_or(|expiry| expiry > now)
+        }) {
+            let change = SecurityChange::AddToken(token.clone());
+            match self.all.token(token.id) {
+                None if self.bases.iter().any(|base| base.token(token.id).is_some()) => {
+                    self.stay_deleted(&change)
+                }
+                Some(local) if local != token || self.copied.token(token.id).is_some() => {}
+                _ => changes.push(change),
             }
         }
-        let tokens = source
-            .tokens()
-            .filter(|token| followed.contains(token.user.as_str()) && self.lacks(token, now));
-        changes.extend(tokens.cloned().map(SecurityChange::AddToken));
         changes
     }
 
-    fn lacks(&self, token: &Token, now: Timestamp) -> bool {
-        token.expires.is_none_or(|expiry| expiry > now)
-            && self
-                .all
-                .token(token.id)
-                .is_none_or(|local| local == token && self.copied.token(token.id).is_none())
+    fn stay_deleted(&self, skipped: &SecurityChange) {
+        let (kind, what) = describe(skipped);
+        self.run.about(kind).differ(format_args!("{what} was deleted here, and stays deleted: delete it at the source too, or create it again here"));
     }
 
     /// A quota that was set in this cluster stays.
@@ -227,6 +200,14 @@ impl Local<'_> {
         let [source, all, copied] = [source, self.all, self.copied].map(|tables| {
             BTreeMap::from_iter(tables.quotas().map(|(key, user, value)| ((key, user), value)))
         });
+        for (at @ (key, user), value) in &source {
+            if ![Some(value), copied.get(at)].contains(&all.get(at)) {
+                self.run.about(Kind::Quotas).note(format_args!(
+                    "the quota {} of user {user:?} keeps the value that was set here",
+                    key.name()
+                ));
+            }
+        }
         let keys = BTreeSet::from_iter(source.keys().chain(copied.keys())).into_iter();
         let changed = keys.filter(|key| {
             source.get(key) != copied.get(key)
@@ -238,4 +219,20 @@ impl Local<'_> {
             })
             .collect()
     }
+}
+
+/// The changes that turn the `old` versions of a user into `new`.
+fn replacement(name: &str, old: [Option<&User>; 2], new: &User) -> Vec<SecurityChange> {
+    let dropped = old
+        .into_iter()
+        .flatten()
+        .flat_map(User::verifiers)
+        .filter(|old| new.verifier(old.mechanism).is_none());
+    let mut changes = vec![SecurityChange::AddUser(name.to_owned())];
+    changes
+        .extend(dropped.map(|old| SecurityChange::DeleteVerifier(name.to_owned(), old.mechanism)));
+    changes.extend(
+        new.verifiers().map(|new| SecurityChange::SetVerifier(name.to_owned(), (**new).clone())),
+    );
+    changes
 }

@@ -2,22 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::FutureExt;
 use tidelog_kafka::code;
-use tidelog_kafka::messages::DescribeConfigsRequest;
-use tidelog_kafka::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResult};
-use tidelog_proto::v1::ExportToMirrorRequest;
-use tidelog_state::metadata::{Command, ConfigChange, ConfigScope, Machine, MirrorChange};
-use tidelog_types::TopicId;
+use tidelog_proto::v1::MirrorPartition;
+use tidelog_state::metadata::{
+    Command, ConfigChange, ConfigScope, MirrorChange, ScopedConfig, Section,
+};
+use tidelog_types::inventory::Kind;
+use tidelog_types::{AUDIT_TOPIC, TopicId, TopicName};
 use tracing::info;
 
-use super::configs::differences;
-use super::{Findings, pattern};
+use super::configs::{self, Resource, differences, is_retention, may_remove_more};
+use super::{Run, pattern};
 use crate::Error;
 use crate::mirror::link::{Link, propose};
 use crate::mirror::source::{Layout, check};
+use crate::mirror::{ledger, status};
 
-const TOPIC_RESOURCE: i8 = 2;
-const TOPICS_PER_REQUEST: usize = 100;
+/// The configs of a new copy whose source hides its own.
+const KEEP_ALL: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 
 /// A source topic that the mirror copies.
 #[derive(Debug)]
@@ -31,69 +35,82 @@ pub(in crate::mirror) struct Planned {
     configs: Vec<(String, String)>,
 }
 
-pub(super) async fn copy(
-    link: &Link,
-    layout: &Layout,
-    findings: &mut Findings,
-) -> Result<(), Error> {
-    for topic in plan(link, layout, findings).await? {
-        let applied = match topic.local {
-            Some(id) => update(link, id, &topic).await,
-            None => create(link, &topic).await,
+pub(super) async fn copy(run: &Run<'_>, layout: &Layout) -> Result<(), Error> {
+    let link = run.link;
+    release_own_records(run).await?;
+    let machine = link.cluster.machine();
+    for topic in plan(run, layout).await? {
+        let name = &topic.name;
+        let Some(local) = topic.local.and_then(|id| machine.topic(id)) else {
+            run.about(Kind::Partitions)
+                .of_topic(name)
+                .apply(format!("topic {name}"), create(link, &topic).boxed())
+                .await;
+            continue;
         };
-        if let Err(error) = applied {
-            findings.problem(format_args!("topic {}: {}", topic.name, error.message));
+        if local.partitions.len() < topic.partitions as usize {
+            run.about(Kind::Partitions)
+                .of_topic(name)
+                .apply(
+                    format!("the partition count of topic {name}"),
+                    grow(link, local.id, &topic).boxed(),
+                )
+                .await;
+        }
+        if !topic.configs.is_empty() {
+            let keys = Vec::from_iter(topic.configs.iter().map(|(key, _)| key.as_str())).join(", ");
+            run.about(Kind::TopicConfigs)
+                .of_topic(name)
+                .apply(format!("{keys} of topic {name}"), configure(link, local.id, &topic).boxed())
+                .await;
         }
     }
-    Ok(())
+    let is_copy = |name: &str| {
+        link.cluster.machine().topic_by_name(name).is_some_and(|topic| link.copies(topic.id))
+    };
+    run.record(Section::OwnConfigs, ledger::removed(&run.ledger, Section::OwnConfigs, is_copy))
+        .await
 }
 
-/// Lists the topics that the mirror has or would create.
-pub(in crate::mirror) async fn plan(
-    link: &Link,
-    layout: &Layout,
-    findings: &mut Findings,
-) -> Result<Vec<Planned>, Error> {
-    let machine = link.cluster.machine();
-    let mut selected = select(link, &machine, layout, findings)?;
-    if let Ok(native) = link.source.native() {
-        for name in native.call(&ExportToMirrorRequest::default()).await?.temporary_topics {
-            if selected.get(&name).is_some_and(|topic| topic.local.is_none()) {
-                selected.remove(&name);
-                findings.note("exclusive and auto-delete queues are not copied");
-            }
-        }
-    }
-    let names: Vec<_> = selected.keys().cloned().collect();
+/// Lists the topics that the mirror has or would create, with their configs.
+pub(in crate::mirror) async fn plan(run: &Run<'_>, layout: &Layout) -> Result<Vec<Planned>, Error> {
+    let selected = select(run, layout).await?;
+    let names = selected.iter().map(|topic| topic.name.clone()).collect();
+    let described = configs::describe(run.link, layout, Resource::Topic, names).await?;
+    let machine = run.link.cluster.machine();
     let mut planned = Vec::new();
     let mut lacking = BTreeSet::new();
-    for names in names.chunks(TOPICS_PER_REQUEST) {
-        for result in describe_configs(link, layout, names).await? {
-            let Some(mut topic) = selected.remove(&result.resource_name) else { continue };
-            if result.error_code == code::UNKNOWN_TOPIC_OR_PARTITION {
-                // The same broker has just listed the topic, so it was deleted since.
-                continue;
-            } else if result.error_code != code::NONE {
-                findings.record(check(
-                    result.error_code,
-                    format_args!("describe the configs of topic {}", topic.name),
-                ));
+    for mut topic in selected {
+        let name = topic.name.clone();
+        let scope = run.about(Kind::TopicConfigs).of_topic(&name);
+        let local = machine
+            .scoped_configs(topic.local.map_or(ConfigScope::Cluster, ConfigScope::Topic))
+            .unwrap_or_default();
+        let Some(result) = described.get(&name) else {
+            scope.fail(format_args!("the source has not described the configs of topic {name}"));
+            continue;
+        };
+        match result.error_code {
+            code::NONE => topic.configs = differences(&result.configs, &local, &mut lacking),
+            // The same broker has just listed the topic, so it was deleted since.
+            code::UNKNOWN_TOPIC_OR_PARTITION => continue,
+            code::TOPIC_AUTHORIZATION_FAILED => {
+                scope.note(format_args!("the configs of topic {name} are not copied, because the source denies DescribeConfigs: set its retention and compaction here"));
+                if topic.local.is_none() {
+                    topic.configs =
+                        KEEP_ALL.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+                }
+            }
+            other => {
+                scope.check(check(other, format_args!("describe the configs of topic {name}")));
                 continue;
             }
-            let local = machine
-                .scoped_configs(topic.local.map_or(ConfigScope::Cluster, ConfigScope::Topic));
-            topic.configs = differences(&result.configs, &local.unwrap_or_default(), &mut lacking);
-            if link.settings.has_own_retention && topic.local.is_some() {
-                topic.configs.retain(|(name, _)| !name.starts_with("retention."));
-            }
-            planned.push(topic);
         }
-    }
-    for name in selected.keys() {
-        findings.problem(format_args!("the source has not described the configs of topic {name}"));
+        keep_own_configs(run, &mut topic, &local);
+        planned.push(topic);
     }
     if !lacking.is_empty() {
-        findings.note(format_args!(
+        run.about(Kind::TopicConfigs).note(format_args!(
             "Tidelog lacks these topic configs: {}",
             Vec::from_iter(lacking).join(", ")
         ));
@@ -101,66 +118,112 @@ pub(in crate::mirror) async fn plan(
     Ok(planned)
 }
 
-fn select(
-    link: &Link,
-    machine: &Machine,
-    layout: &Layout,
-    findings: &mut Findings,
-) -> Result<BTreeMap<String, Planned>, Error> {
+fn keep_own_configs(run: &Run<'_>, topic: &mut Planned, local: &[ScopedConfig]) {
+    let Some(id) = topic.local else {
+        let own = run
+            .ledger
+            .get(Section::OwnConfigs, &topic.name)
+            .and_then(|json| serde_json::from_str(json).ok());
+        let own: BTreeMap<String, String> = own.unwrap_or_default();
+        topic.configs.retain(|(name, _)| !own.contains_key(name));
+        return topic.configs.extend(own);
+    };
+    if run.link.settings.has_own_retention {
+        topic.configs.retain(|(name, _)| !is_retention(name));
+    }
+    if run.link.ledger().has(Section::OwnRecords, &id.to_string()) {
+        topic.configs.retain(|(name, value)| !may_remove_more(local, name, value));
+        run.about(Kind::Offsets)
+            .of_topic(&topic.name)
+            .note(own_records_note(&run.link.name, &topic.name));
+    }
+}
+
+pub(in crate::mirror) fn own_records_note(mirror: &str, topic: &str) -> String {
+    format!(
+        "topic {topic} has records that only this cluster has, so it follows no trim, shorter retention or new cleanup.policy until they expire or you run `tidelog mirror accept {mirror} history:{topic}`"
+    )
+}
+
+pub(in crate::mirror) fn namesake_note(topic: &str) -> String {
+    format!("topic {topic} is not copied, because it already exists here")
+}
+
+/// Lets a rejoined topic follow its source fully, once the records that only it had are gone or given up.
+async fn release_own_records(run: &Run<'_>) -> Result<(), Error> {
+    let ids =
+        Vec::from_iter(run.ledger.section(Section::OwnRecords).flat_map(|(id, _)| id.parse()));
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let mut topics = status::survey(&run.link.core, &run.link.cluster, "", &ids).await.topics;
+    topics.retain(|topic| {
+        let ends: Option<Vec<i64>> = run
+            .ledger
+            .get(Section::OwnRecords, &topic.topic_id)
+            .and_then(|json| serde_json::from_str(json).ok());
+        let has_any = |(partition, end): (&MirrorPartition, i64)| {
+            partition.log.is_none_or(|log| log.start < end)
+        };
+        !run.is_accepted(&format!("history:{}", topic.name))
+            && topic.partitions.iter().zip(ends.unwrap_or_default()).any(has_any)
+    });
+    let kept = BTreeSet::from_iter(topics.into_iter().map(|topic| topic.topic_id));
+    run.record(
+        Section::OwnRecords,
+        ledger::removed(&run.ledger, Section::OwnRecords, |id| !kept.contains(id)),
+    )
+    .await
+}
+
+/// Lists the topics that the mirror has or would create, and reports the others that match its pattern.
+pub(super) async fn select(run: &Run<'_>, layout: &Layout) -> Result<Vec<Planned>, Error> {
+    let link = run.link;
     let pattern = pattern("topics", &link.settings.topics)?;
+    let mut temporary = BTreeSet::new();
+    if link.is_native() {
+        temporary.extend(link.export(Default::default()).await?.temporary_topics);
+    }
+    let machine = link.cluster.machine();
     let mirror = machine.mirrors().all().get(&link.name);
-    let mut selected = BTreeMap::new();
+    let mut selected = Vec::new();
     for (name, topic) in layout.topics.iter().filter(|(_, topic)| !topic.partitions.is_empty()) {
+        let scope = run.about(Kind::Partitions).of_topic(name);
         let local = machine.topic_by_name(name).map(|local| local.id);
         let mode =
             local.and_then(|id| machine.mirrors().mode(id)).filter(|mode| mode.mirror == link.name);
-        let is_selected = match local.zip(mode) {
-            Some((id, mode)) => {
-                machine.mirrors().copying(id).is_some()
-                    && layout.why_gone(name, mode.source_id).is_none()
-            }
-            None if topic.is_internal || name.starts_with("__") || !pattern.is_match(name) => false,
-            None if local.is_some() => {
-                findings.note(format_args!(
-                    "topic {name} is not copied, because it already exists here"
-                ));
-                false
-            }
-            None => mirror.is_none_or(|mirror| !mirror.promoted.contains(name.as_str())),
-        };
-        if is_selected {
-            let partitions = topic.partitions.len() as u32;
-            let planned = Planned {
-                name: name.clone(),
-                partitions,
-                source_id: topic.topic_id.0,
-                local,
-                configs: Vec::new(),
-            };
-            selected.insert(name.clone(), planned);
+        let is_promoted = mirror.is_some_and(|mirror| mirror.promoted.contains(name.as_str()));
+        match local.zip(mode) {
+            Some((id, _)) if !link.copies(id) && run.ledger.has(Section::OwnConfigs, name) => scope.differ(namesake_note(name)),
+            Some((id, _)) if !link.copies(id) => {}
+            Some((_, mode)) if layout.why_gone(name, mode.source_id).is_some() => scope.differ(format_args!("topic {name} was deleted and created again at the source: delete the old copy here to copy the new topic")),
+            None if topic.is_internal || is_promoted || !pattern.is_match(name) => {}
+            None if name == AUDIT_TOPIC || TopicName::new(name).is_err() => scope.note(format_args!("topic {name} is not copied, because Tidelog does not allow that name")),
+            None if temporary.contains(name) => run.about(Kind::Partitions).note("exclusive and auto-delete queues are not copied"),
+            None if local.is_some() => scope.differ(namesake_note(name)),
+            _ => selected.push(Planned { name: name.clone(), partitions: topic.partitions.len() as u32, source_id: topic.topic_id.0, local, configs: Vec::new() }),
+        }
+    }
+    for topic in
+        machine.live_topics().filter(|topic| !layout.topics.contains_key(topic.name.as_str()))
+    {
+        let name = topic.name.as_str();
+        let scope = run.about(Kind::Partitions).of_topic(name);
+        if link.copies(topic.id) {
+            scope.differ(format_args!("topic {name} was deleted at the source, or is hidden from the mirror: its copy and its queues stay until you delete the topic here"));
+        } else if run.has_rejoined()
+            && pattern.is_match(name)
+            && !topic.id.is_internal()
+            && name != AUDIT_TOPIC
+        {
+            scope.note(format_args!("topic {name} exists only here"));
         }
     }
     if !layout.topics.keys().any(|name| pattern.is_match(name)) {
-        findings.note("the pattern matches no topic that the source lets the mirror describe");
+        run.about(Kind::Partitions)
+            .note("the pattern matches no topic that the source lets the mirror describe");
     }
     Ok(selected)
-}
-
-async fn describe_configs(
-    link: &Link,
-    layout: &Layout,
-    names: &[String],
-) -> Result<Vec<DescribeConfigsResult>, Error> {
-    let resource = |name: &String| DescribeConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: name.clone(),
-        configuration_keys: None,
-    };
-    let request = DescribeConfigsRequest {
-        resources: names.iter().map(resource).collect(),
-        ..Default::default()
-    };
-    Ok(link.call(&layout.contact, &request).await?.results)
 }
 
 async fn create(link: &Link, topic: &Planned) -> Result<(), Error> {
@@ -182,34 +245,26 @@ async fn create(link: &Link, topic: &Planned) -> Result<(), Error> {
     Ok(())
 }
 
-async fn update(link: &Link, id: TopicId, topic: &Planned) -> Result<(), Error> {
-    let Planned { name, partitions, configs, .. } = topic;
-    let machine = link.cluster.machine();
-    // A failover does not wait for this pass.
-    let Some(local) = machine.mirrors().copying(id).and(machine.topic(id)) else { return Ok(()) };
-    if local.partitions.len() < *partitions as usize {
-        let unreachable = link.cluster.dead_brokers();
-        propose(
-            &link.cluster,
-            &Command::AddPartitions {
-                topic: id,
-                partitions: *partitions,
-                rotation: *partitions,
-                unreachable,
-            },
-        )
-        .await?;
-        info!(mirror = link.name, topic = name, partitions, "added partitions to a mirror topic");
-    }
-    if !configs.is_empty() {
-        let changes = configs
-            .iter()
-            .cloned()
-            .map(|(key, value)| ConfigChange { key, value: Some(value) })
-            .collect();
-        propose(&link.cluster, &Command::SetConfigs { scope: ConfigScope::Topic(id), changes })
-            .await?;
-        info!(mirror = link.name, topic = name, ?configs, "changed the configs of a mirror topic");
-    }
+async fn grow(link: &Link, id: TopicId, topic: &Planned) -> Result<(), Error> {
+    let partitions = topic.partitions;
+    let unreachable = link.cluster.dead_brokers();
+    propose(
+        &link.cluster,
+        &Command::AddPartitions { topic: id, partitions, rotation: partitions, unreachable },
+    )
+    .await?;
+    info!(mirror = link.name, topic = topic.name, partitions, "added partitions to a mirror topic");
+    Ok(())
+}
+
+async fn configure(link: &Link, id: TopicId, topic: &Planned) -> Result<(), Error> {
+    let Planned { name, configs, .. } = topic;
+    let changes = configs
+        .iter()
+        .cloned()
+        .map(|(key, value)| ConfigChange { key, value: Some(value) })
+        .collect();
+    propose(&link.cluster, &Command::SetConfigs { scope: ConfigScope::Topic(id), changes }).await?;
+    info!(mirror = link.name, topic = name, ?configs, "changed the configs of a mirror topic");
     Ok(())
 }

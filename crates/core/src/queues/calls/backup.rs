@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prost::Message;
 use tidelog_proto::v1;
 use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_state::metadata::{AWAITED_QUEUES_MAX, Machine, QueueChange, QueueTables, RouteId};
+use tidelog_state::metadata::{AWAITED_QUEUES_MAX, Machine, QueueChange, QueueTables};
 use tidelog_state::queue::{Delegator, ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
 use tidelog_types::{ErrorCode, FeatureLevel};
 
@@ -93,70 +93,7 @@ pub(crate) async fn import(
     Ok(v1::ImportQueueResponse {})
 }
 
-/// For a mirror: creates a queue, or gives it the settings and the bindings of `definition`.
-pub(crate) async fn follow_definition(
-    session: &Session,
-    name: &QualifiedName,
-    topic: &str,
-    definition: &str,
-) -> Result<QueueId, Error> {
-    let saved = SavedQueue::from_json(definition)?;
-    // A failover can come before the queue's progress, and must not skip records.
-    let mut new = new_queue(name.clone(), topic.to_owned(), &saved, Start::Earliest)?;
-    new.maker = Maker::named(session, saved.delegator())?;
-    let handle = declare_on_topic(session, &new, &saved).await?;
-    let queue = handle.queue();
-    if queue.settings != new.settings {
-        handle.configure_as(new.settings.clone(), new.maker).await?;
-    }
-    if new.settings.dead_letter != DeadLetterTarget::Discard {
-        handle.queues.set_user(RouteId::DeadLetters(queue.id), saved.delegator()).await?;
-    }
-    restore_exchanges(&handle, &saved.exchanges).await?;
-    let machine = session.core.cluster()?.machine();
-    for (source, exchange) in Vec::from_iter(machine.queues().exchanges_in(&name.namespace)) {
-        let kept = saved.exchanges.iter().find(|saved| *saved.name == *source.name);
-        if let Some(kept) = kept.filter(|_| machine.feature_level() >= FeatureLevel::ROUTES) {
-            if exchange.alternate.is_some() {
-                handle
-                    .queues
-                    .set_user(
-                        RouteId::Alternate(source.clone()),
-                        kept.without_bindings().alternate_user,
-                    )
-                    .await?;
-            }
-            for (binding, user) in kept.bindings(queue.id) {
-                handle.queues.set_user(RouteId::Binding(source.clone(), binding), user).await?;
-            }
-        }
-        let kept = BTreeMap::from_iter(kept.into_iter().flat_map(|saved| saved.bindings(queue.id)));
-        for binding in &exchange.bindings {
-            if binding.destination == Destination::Queue(queue.id) && !kept.contains_key(binding) {
-                handle.queues.unbind(source, binding.clone()).await?;
-            }
-        }
-    }
-    Ok(queue.id)
-}
-
-/// For a mirror: replaces a queue's progress in one partition.
-pub(crate) async fn follow_progress(
-    session: &Session,
-    name: &QualifiedName,
-    partition: u32,
-    checkpoint: &v1::QueueCheckpoint,
-) -> Result<(), Error> {
-    let handle = session.queues().open(name, Access::Work).await?;
-    check_checkpoint(checkpoint, &handle.queue().settings)?;
-    handle
-        .partition(partition)?
-        .call(Operation::Restore(checkpoint.encode_to_vec().into()))
-        .await
-        .map(drop)
-}
-
-fn new_queue(
+pub(super) fn new_queue(
     name: QualifiedName,
     topic: String,
     saved: &SavedQueue,
@@ -218,7 +155,7 @@ fn require_level(session: &Session) -> Result<(), Error> {
     machine.require(FeatureLevel::PROTECTION, "QueueBackupService").map_err(rejected)
 }
 
-fn check_checkpoint(
+pub(super) fn check_checkpoint(
     checkpoint: &v1::QueueCheckpoint,
     settings: &QueueSettings,
 ) -> Result<(), Error> {

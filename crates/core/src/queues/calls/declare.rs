@@ -48,6 +48,8 @@ pub struct NewQueue {
     pub(super) group: GroupName,
     /// Whether the user has chosen `start`, even if it is the default.
     pub(super) is_start_chosen: bool,
+    /// Whether `start` is only the default of Tidelog's own API.
+    pub(super) is_start_omitted: bool,
     /// Whether a backup says that the topic was created for the queue.
     pub(super) owned_its_topic: bool,
     /// The user of the dead-letter target.
@@ -73,6 +75,7 @@ impl NewQueue {
             settings,
             group,
             is_start_chosen: false,
+            is_start_omitted: false,
             owned_its_topic: false,
             maker: Maker::Caller,
             awaited_queues: Vec::new(),
@@ -203,6 +206,9 @@ impl Queues {
         let has_default_start = new.start == Start::Latest && !new.is_start_chosen;
         if has_default_start && machine.awaits_first_queue(queue.topic) {
             queue.start = Start::Earliest;
+        }
+        if has_default_start || new.is_start_omitted {
+            queue.id = machine.placeholder_for(queue).unwrap_or_default();
         }
     }
 

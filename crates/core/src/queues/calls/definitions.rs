@@ -105,6 +105,7 @@ async fn create(
     let mut new = NewQueue {
         start: Start::Earliest,
         is_start_chosen: true,
+        is_start_omitted: true,
         partitions: Some(request.partitions).filter(|count| *count > 0),
         owned_its_topic: request.owns_topic,
         ..NewQueue::new(name, settings)

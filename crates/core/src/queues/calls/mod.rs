@@ -9,6 +9,7 @@ mod declare;
 pub(crate) mod definitions;
 mod exchanges;
 mod handle;
+pub(crate) mod mirrored;
 pub(crate) mod native;
 mod redrive;
 pub(crate) mod route_users;
@@ -212,7 +213,7 @@ impl Queues {
 
     /// Proposes a change, and waits until all live brokers have applied it. Clients expect that what
     /// they declare through one broker works through any other.
-    async fn change(&self, change: QueueChange, audit: Change) -> Result<(), Error> {
+    pub(crate) async fn change(&self, change: QueueChange, audit: Change) -> Result<(), Error> {
         let (core, deadline) = (&self.session.core, Instant::now() + limits::ADMIN_TIMEOUT_DEFAULT);
         // AMQP has no error that asks a client to retry, so wait for a permit.
         let mut backoff = Backoff::default();

@@ -44,6 +44,7 @@ pub(crate) async fn create(
     }
     new.partitions = Some(request.partitions).filter(|count| *count > 0);
     new.replication_factor = Some(request.replication_factor).filter(|factor| *factor > 0);
+    new.is_start_omitted = request.start.is_none();
     new.start = start_of(request.start.and_then(|start| start.spec))?;
     new.is_start_chosen = true;
     let dead_letters = match &new.settings.dead_letter {
@@ -226,7 +227,7 @@ pub(crate) fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
     name.map(|it| QualifiedName::new(&it.namespace, &it.name)).unwrap_or_default()
 }
 
-pub(super) fn name_to_proto(name: &QualifiedName) -> v1::QueueName {
+pub(crate) fn name_to_proto(name: &QualifiedName) -> v1::QueueName {
     v1::QueueName { name: name.name.to_string(), namespace: name.namespace.to_string() }
 }
 

@@ -29,7 +29,7 @@ const TIMER_SLEEP_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct ActiveQueue {
-    /// Whether the topic is a mirror. The queue then delivers, expires and drops nothing.
+    /// Whether the topic is a mirror, or the queue a placeholder. It then delivers, expires and drops nothing.
     pub(super) is_standby: bool,
     pub(super) backlog: Backlog,
     pub(super) records: Records,

@@ -210,9 +210,15 @@ impl Dispatcher {
             let Some(active) = self.queues.get_mut(&queue.id) else { continue };
             active.set_queue(Arc::clone(queue));
             active.backlog.set_retains(machine.protects(queue));
-            let is_standby = machine.mirrors().copying(queue.topic).is_some();
+            let is_standby =
+                machine.mirrors().copying(queue.topic).is_some() || queue.is_placeholder();
             if std::mem::replace(&mut active.is_standby, is_standby) != is_standby {
                 active.consumers.restart_idle_time();
+                active.forget_unread();
+            }
+            let end = self.cx.partition.watermarks().progress.high_watermark;
+            if !is_standby && active.backlog.resume_ttls(end, self.cx.core.now()) {
+                active.forget_unread();
             }
         }
         // A queue's id is the metadata index of its creation. This broker has not applied the

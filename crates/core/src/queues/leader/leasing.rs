@@ -76,6 +76,7 @@ impl ActiveQueue {
     /// Fires the timers, and serves the waiting workers.
     pub(super) async fn run_round(&mut self, cx: &Context, responses: &mut Vec<Response>) {
         if self.is_standby {
+            self.backlog.suspend_ttls();
             self.consumers.expire();
             return self.end_waits(cx, responses);
         }

@@ -26,7 +26,10 @@ impl ActiveQueue {
         }
         let mut budget = ReadBudget::new();
         for _ in 0..RECORDS_PER_ROUND_MAX {
-            let may_evict = self.is_too_long(cx) && drops_head && !budget.is_spent();
+            let may_evict = self.is_too_long(cx)
+                && drops_head
+                && !budget.is_spent()
+                && !self.may_count_repeats(cx);
             if !may_evict {
                 break;
             }
@@ -38,6 +41,35 @@ impl ActiveQueue {
             self.resume_at = Some(Instant::now());
         }
         Ok(())
+    }
+
+    /// After a failover, some ready records were finished at the source, and must not push out one that was
+    /// not. So nothing is evicted until the later records alone exceed a limit.
+    fn may_count_repeats(&self, cx: &Context) -> bool {
+        let queue = self.backlog.queue();
+        let machine = cx.cluster.machine();
+        let partition = cx.partition.group().partition.0;
+        let Some(mode) = machine
+            .mirrors()
+            .mode(queue.topic)
+            .filter(|mode| mode.source_id != 0 && mode.gap(partition) > 0)
+        else {
+            return false;
+        };
+        let writes = cx.partition.write_state();
+        let later = cx
+            .partition
+            .watermarks()
+            .progress
+            .high_watermark
+            .0
+            .saturating_sub(writes.handover.end.0);
+        let later_bytes =
+            later.saturating_mul(self.backlog.ready_bytes_min() / self.ready_min().max(1));
+        writes.revision < mode.revision
+            || self.backlog.table().first_unfinished() < writes.handover.start
+                && queue.settings.length_max.is_none_or(|max| later <= max)
+                && queue.settings.length_bytes_max.is_none_or(|max| later_bytes <= max)
     }
 
     fn is_too_long(&mut self, cx: &Context) -> bool {

@@ -1,5 +1,6 @@
 //! The operations that set or copy a queue's whole progress: start, seek, purge, export and restore.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use prost::Message;
@@ -158,6 +159,20 @@ impl ActiveQueue {
         Ok(next)
     }
 
+    /// The offset of a record whose entry is as `saved`. A mirror restores a standby every few seconds, which
+    /// must not read and replicate all its entries each time.
+    fn unchanged(&self, saved: &UnfinishedRecord) -> Option<Offset> {
+        let offset = Offset::from_wire(saved.offset).filter(|_| self.is_standby)?;
+        let entry = self.backlog.table().entries.get(&offset)?;
+        let state = saved
+            .due_time_ms
+            .map_or(EntryState::Available, |due| EntryState::Waiting(Timestamp(due)));
+        (entry.state == state
+            && entry.deliveries == saved.deliveries
+            && entry.failures == saved.failures)
+            .then_some(offset)
+    }
+
     /// Replaces the progress with a checkpoint from a backup. If a read fails, nothing changes.
     pub(super) async fn restore(&mut self, cx: &Context, checkpoint: &[u8]) -> Result<(), Error> {
         let checkpoint =
@@ -169,7 +184,12 @@ impl ActiveQueue {
         let cursor = locate(checkpoint.next_offset).await?;
         let now = cx.core.now();
         let mut unfinished = Vec::new();
+        let mut kept = BTreeSet::new();
         for saved in checkpoint.unfinished {
+            if let Some(offset) = self.unchanged(&saved).filter(|offset| *offset < cursor) {
+                kept.insert(offset);
+                continue;
+            }
             let record =
                 self.records.get_or(cx, locate(saved.offset).await?, IfRemote::Wait).await?;
             if let Some(mut info) = record.map(|record| record.info) {
@@ -185,8 +205,12 @@ impl ActiveQueue {
         }
         // The queue skips all records before its boundary, so the lanes must begin after it.
         let start = lanes.iter().map(|(_, next, _)| *next).fold(cursor, Offset::min);
-        self.backlog.restart(Boundary::new(start, []), cx.replay(view.progress.high_watermark));
-        self.backlog.skip_to(cursor);
+        self.backlog.restart_keeping(
+            cursor,
+            &kept,
+            Boundary::new(start, []),
+            cx.replay(view.progress.high_watermark),
+        );
         for (info, saved) in unfinished {
             self.backlog.restore(&info, saved.deliveries, saved.failures, now);
         }

@@ -240,10 +240,8 @@ pub(in crate::tiering) fn slow_clock(cx: &Context, past: Timestamp) -> Option<St
 fn retention(machine: &Machine, topic: TopicId) -> Option<Duration> {
     let is_writable =
         machine.mirrors().mode(topic).is_none_or(|mode| mode.mode == WriteMode::Writable);
-    let applies = machine
-        .mirrors()
-        .copying(topic)
-        .map_or(is_writable, |(_, mirror)| mirror.settings.has_own_retention);
+    let applies =
+        machine.mirrors().copying(topic).map_or(is_writable, |_| !machine.follows_log_start(topic));
     machine.topic_config(topic).filter(|config| applies && config.compaction.is_none())?.retention
 }
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use tidelog_types::{BrokerId, ErrorCode, Timestamp, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Timestamp, TopicId};
 
+use super::ledger::{Handoff, Ledger, Section};
 use super::{MIRRORS_MAX, Mirror, MirrorSettings, MirrorTables, TopicMode};
 use crate::metadata::{Change, Command, Machine, Outcome, Rejection, Reply, SecurityChange};
 use crate::partition::WriteMode;
+use crate::queue::QueueId;
 
 /// A change to the mirror that its command names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +48,37 @@ pub enum MirrorChange {
     },
     /// Changes the security tables, and remembers that the mirror has done so.
     CopySecurity(Vec<SecurityChange>),
+    /// Changes the mirror's [`Ledger`].
+    Record(Section, Vec<(String, Option<String>)>),
+    /// Notes the last schema id of the source, so that no local schema gets it or an earlier one.
+    ReserveSchemaIds(u32),
+    /// Deletes a queue of a copy, but never its topic.
+    DropQueue(QueueId),
+    /// Notes that a copy has had a queue at the source, which may have finished its records.
+    MarkUsed(TopicId),
+    /// Before a rejoin: adds to the security entries that the next `Put` for this source treats as copied.
+    Inherit {
+        /// The id of the source.
+        source_cluster: String,
+        /// Whether to discard the earlier entries.
+        is_first: bool,
+        /// The entries.
+        changes: Vec<SecurityChange>,
+    },
+}
+
+impl MirrorChange {
+    /// The feature level that the change needs.
+    pub(in crate::metadata) const fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Record(..)
+            | Self::ReserveSchemaIds(_)
+            | Self::DropQueue(_)
+            | Self::MarkUsed(_)
+            | Self::Inherit { .. } => FeatureLevel::FAILOVERS,
+            _ => FeatureLevel::MIRRORING,
+        }
+    }
 }
 
 impl Machine {
@@ -53,6 +86,21 @@ impl Machine {
     #[must_use]
     pub const fn mirrors(&self) -> &Arc<MirrorTables> {
         &self.mirrors
+    }
+
+    /// The ledger of a mirror. Cloning it is cheap.
+    #[must_use]
+    pub fn ledger(&self, mirror: &str) -> Ledger {
+        self.ledgers.by_mirror.get(mirror).cloned().unwrap_or_default()
+    }
+
+    /// Whether a topic is a copy that follows its source's log start, instead of applying retention.
+    #[must_use]
+    pub fn follows_log_start(&self, topic: TopicId) -> bool {
+        self.mirrors.copying(topic).is_some_and(|(name, mirror)| {
+            !mirror.settings.has_own_retention
+                && !self.ledger(name).has(Section::OwnRecords, &topic.to_string())
+        })
     }
 
     pub(in crate::metadata) fn change_mirror(
@@ -63,14 +111,42 @@ impl Machine {
         changes: &mut Vec<Change>,
     ) -> Reply {
         let mut tables = MirrorTables::clone(&self.mirrors);
+        let mut ledgers = Arc::unwrap_or_clone(Arc::clone(&self.ledgers));
         match change {
-            MirrorChange::Put(settings) => tables.put(name, settings)?,
+            MirrorChange::Put(settings) => {
+                tables.put(name, settings)?;
+                if let Some(handoff) = ledgers.take_handoff(&settings.source_cluster) {
+                    let is_live = self
+                        .mirrors
+                        .all()
+                        .get(name)
+                        .is_some_and(|known| !known.is_finished && !known.copied.is_empty());
+                    if !is_live {
+                        tables.find(name)?.copied = handoff.copied;
+                    }
+                    ledgers.by_mirror.entry(name.to_owned()).or_insert(handoff.ledger);
+                }
+            }
             MirrorChange::Pause => tables.find(name)?.is_paused = true,
             MirrorChange::Resume => {
                 tables.find(name)?.is_paused = false;
                 tables.set_unpromoted(name, WriteMode::Mirror, now);
             }
-            MirrorChange::Delete => tables.delete(name, now),
+            MirrorChange::Delete => {
+                if let Some(mirror) = tables
+                    .mirrors
+                    .get(name)
+                    .filter(|_| self.feature_level >= FeatureLevel::FAILOVERS)
+                {
+                    let ledger = ledgers.by_mirror.remove(name).unwrap_or_default().copies();
+                    ledgers.put_handoff(Handoff {
+                        source_cluster: mirror.settings.source_cluster.clone(),
+                        copied: mirror.copied.clone(),
+                        ledger,
+                    });
+                }
+                tables.delete(name, now);
+            }
             MirrorChange::CreateTopic { topic, .. } if self.topic(*topic).is_some() => {}
             MirrorChange::CreateTopic {
                 topic,
@@ -97,13 +173,46 @@ impl Machine {
             MirrorChange::Promote { topics, gap } => {
                 self.promote(&mut tables, name, topics, *gap, now)?;
                 self.restart_vouching(now);
+                if *gap > 0 {
+                    self.avoid_source_schema_ids();
+                }
             }
             MirrorChange::CopySecurity(changes) => {
                 let mirror = tables.running(name)?;
                 mirror.copied = mirror.copied.changed(changes, now)?;
                 self.security = Arc::new(self.security.changed(changes, now)?);
             }
+            MirrorChange::Record(section, changes) => {
+                tables.find(name)?;
+                ledgers.of(name).apply(*section, changes);
+            }
+            MirrorChange::ReserveSchemaIds(last) => {
+                tables.running(name)?;
+                let ledger = ledgers.of(name);
+                ledger.last_schema_id = ledger.last_schema_id.max(*last);
+                self.skip_schema_ids_to(*last);
+            }
+            MirrorChange::DropQueue(id) => {
+                if self.queues.get(*id).is_some_and(|queue| tables.copying(queue.topic).is_some()) {
+                    self.remove_queue(*id);
+                }
+            }
+            MirrorChange::MarkUsed(topic) => {
+                if tables.copying(*topic).is_some() {
+                    self.mark_used(*topic);
+                }
+            }
+            MirrorChange::Inherit { source_cluster, is_first, changes } => {
+                let earlier =
+                    ledgers.take_handoff(source_cluster).filter(|_| !is_first).unwrap_or_default();
+                ledgers.put_handoff(Handoff {
+                    source_cluster: source_cluster.clone(),
+                    copied: earlier.copied.changed(changes, now)?,
+                    ..earlier
+                });
+            }
         }
+        self.ledgers = Arc::new(ledgers);
         self.mirrors = Arc::new(tables);
         Ok(Outcome::ConfigsSet)
     }

@@ -3,7 +3,8 @@
 //! ```text
 //! change    tag u8 | fields in the order of the enum
 //!             1 put   2 pause   3 resume   4 delete   5 create topic   6 adopt   7 promote
-//!             8 copy security
+//!             8 copy security   9 record   10 reserve schema ids   11 drop queue   12 mark used
+//!             13 inherit
 //! settings  source_cluster text | topics text | groups text | 4 flags in the order of the struct
 //! tables    list of (name text, settings, paused u8, finished u8, promoted list of text,
 //!           copied security tables), by name
@@ -13,11 +14,12 @@
 
 use tidelog_types::{BrokerId, TopicId};
 
-use super::{Mirror, MirrorChange, MirrorSettings, MirrorTables, TopicMode};
+use super::{Mirror, MirrorChange, MirrorSettings, MirrorTables, Section, TopicMode};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 use crate::metadata::security::{read_change, read_tables, write_change, write_tables};
 use crate::partition::WriteMode;
+use crate::queue::QueueId;
 
 impl MirrorChange {
     pub(in crate::metadata) fn write(&self, writer: &mut Writer) {
@@ -48,6 +50,20 @@ impl MirrorChange {
                 writer.u64(*gap);
             }
             Self::CopySecurity(changes) => writer.tag(8).list(changes.iter(), write_change),
+            Self::Record(section, changes) => {
+                writer.tag(9).tag(*section as u8).list(changes.iter(), |writer, (key, value)| {
+                    writer.text(key);
+                    writer.option(value.as_deref(), Writer::text);
+                })
+            }
+            Self::ReserveSchemaIds(last) => writer.tag(10).u32(*last),
+            Self::DropQueue(id) => writer.tag(11).u64(id.0),
+            Self::MarkUsed(topic) => writer.tag(12).u128(topic.0),
+            Self::Inherit { source_cluster, is_first, changes } => {
+                writer.tag(13).text(source_cluster);
+                writer.flag(*is_first);
+                writer.list(changes.iter(), write_change);
+            }
         }
     }
 
@@ -71,6 +87,18 @@ impl MirrorChange {
                 gap: reader.u64()?,
             },
             8 => Self::CopySecurity(reader.list(read_change)?),
+            9 => Self::Record(
+                Section::read(reader)?,
+                reader.list(|reader| Ok((reader.text()?, reader.option(Reader::text)?)))?,
+            ),
+            10 => Self::ReserveSchemaIds(reader.u32()?),
+            11 => Self::DropQueue(QueueId(reader.u64()?)),
+            12 => Self::MarkUsed(TopicId(reader.u128()?)),
+            13 => Self::Inherit {
+                source_cluster: reader.text()?,
+                is_first: reader.flag()?,
+                changes: reader.list(read_change)?,
+            },
             _ => return Err(reader.malformed()),
         })
     }

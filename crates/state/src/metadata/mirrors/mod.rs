@@ -1,16 +1,21 @@
 //! Mirrors of other clusters, and the write modes of topics. The tables hold no address and no
 //! secret: a mirror's name refers to a file on each broker.
 //!
-//! `change` applies the commands, and `encoding` has the formats.
+//! `change` applies the commands, `encoding` has the formats, `ledger` holds what mirrors have learned, and
+//! `schema_ids` keeps the ids of two clusters apart.
 
 mod change;
 mod encoding;
+mod ledger;
+mod schema_ids;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::{TopicId, TopicName};
 
 pub use self::change::MirrorChange;
+pub(super) use self::ledger::Ledgers;
+pub use self::ledger::{Ledger, Section};
 use super::SecurityTables;
 use crate::partition::WriteMode;
 

@@ -17,7 +17,8 @@ use crate::queue::{Delegator, QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueI
 #[non_exhaustive]
 pub enum QueueChange {
     /// Creates a queue, and its topic if one is given. It does nothing if the name is taken, so the
-    /// proposer must compare the resulting queue with the one that it asked for.
+    /// proposer must compare the resulting queue with the one that it asked for. A queue that has the id of
+    /// its topic's [placeholder](Queue::is_placeholder) takes over that one's progress.
     Create(Box<Queue>, Option<NewQueueTopic>),
     /// Replaces a queue's settings.
     Configure(QueueId, Box<QueueSettings>),
@@ -163,18 +164,27 @@ impl Machine {
         }
         // A queue that is restored from a backup owns its topic again.
         let is_restored = queue.owns_topic && self.feature_level >= FeatureLevel::PROTECTION;
+        let placeholder = self.placeholder_for(queue);
+        let index = self.applied.expect("a command is being applied").index;
         let queue = Queue {
-            id: QueueId(
-                self.applied.expect("a command is being applied").index.0
-                    + self.tiering.queue_id_base(),
-            ),
+            id: placeholder
+                .filter(|id| *id == queue.id)
+                .unwrap_or(QueueId(index.0 + self.tiering.queue_id_base())),
             owns_topic: new_topic.is_some() || is_restored,
             initial_partitions: self.changeable_topic(queue.topic)?.partitions.len() as u32,
             created: now,
             ..queue.clone()
         };
+        placeholder.into_iter().for_each(|id| self.queues_mut().remove(id));
         self.queues_mut().insert(queue);
         Ok(())
+    }
+
+    /// Deletes a queue without its topic.
+    pub(in crate::metadata) fn remove_queue(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.get(id).cloned() else { return };
+        self.note_use(&queue);
+        self.queues_mut().remove(id);
     }
 
     pub(in crate::metadata) fn delete_queue(

@@ -7,7 +7,7 @@ use tidelog_types::{FeatureLevel, TopicId, canary};
 
 use crate::metadata::config_overrides::Catalog;
 use crate::metadata::{Change, ConfigOverrides, Machine};
-use crate::queue::Queue;
+use crate::queue::{Queue, QueueId};
 
 pub(in crate::metadata) const QUEUE_PROTECTION: &str = tidelog_types::queue::PROTECTION_CONFIG;
 
@@ -52,9 +52,27 @@ impl Machine {
 
     /// Remembers that `queue`, which is being deleted, has used its topic.
     pub(super) fn note_use(&mut self, queue: &Queue) {
-        if is_own(queue) && self.has_protection(queue.topic) {
-            self.queues_mut().used_topics.insert(queue.topic);
+        if is_own(queue) {
+            self.mark_used(queue.topic);
         }
+    }
+
+    pub(in crate::metadata) fn mark_used(&mut self, topic: TopicId) {
+        if self.has_protection(topic) {
+            self.queues_mut().used_topics.insert(topic);
+        }
+    }
+
+    /// The protected topics that have outlived a queue, which may have finished their records.
+    pub fn used_topics(&self) -> impl Iterator<Item = TopicId> {
+        self.queues.used_topics.iter().copied()
+    }
+
+    /// The [placeholder](Queue::is_placeholder) that ends when `new` is created.
+    #[must_use]
+    pub fn placeholder_for(&self, new: &Queue) -> Option<QueueId> {
+        let placeholder = self.queues.on_topic(new.topic).find(|queue| queue.is_placeholder())?;
+        (self.feature_level >= FeatureLevel::FAILOVERS && is_own(new)).then_some(placeholder.id)
     }
 
     /// Sets the config on a topic that was created for a queue, unless it is set.

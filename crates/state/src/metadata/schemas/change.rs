@@ -63,7 +63,13 @@ impl Machine {
     }
 
     pub(in crate::metadata) fn change_schemas(&mut self, change: &SchemaChange) -> Reply {
-        let mut tables = SchemaTables::clone(&self.schemas);
+        let before = Arc::clone(&self.schemas);
+        if matches!(change, SchemaChange::Register { id: None, schema, .. } if before.id_of(schema.guid).is_none())
+        {
+            self.avoid_source_schema_ids();
+        }
+        // A rejected change must skip no ids.
+        let mut tables = Arc::unwrap_or_clone(std::mem::replace(&mut self.schemas, before));
         tables.revision += 1;
         match change {
             SchemaChange::Register { subject, revision, schema, id, version } => {

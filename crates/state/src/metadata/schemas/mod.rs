@@ -174,6 +174,12 @@ impl SchemaTables {
         self.revision == 0
     }
 
+    /// The highest id that was used or skipped.
+    #[must_use]
+    pub const fn last_id(&self) -> u32 {
+        self.last_id
+    }
+
     /// Looks up a schema by id.
     #[must_use]
     pub fn schema(&self, id: SchemaId) -> Option<&Arc<StoredSchema>> {

@@ -186,7 +186,7 @@ impl SecurityTables {
         }
     }
 
-    pub(super) fn check_limits(&self) -> Result<(), Rejection> {
+    pub(in crate::metadata) fn check_limits(&self) -> Result<(), Rejection> {
         let sizes = [
             ("users", self.users.len(), USERS_MAX),
             ("tokens", self.tokens.len(), TOKENS_MAX),

@@ -49,6 +49,12 @@ impl SecurityTables {
         Self { acls: Default::default(), ..self.clone() }.encode()
     }
 
+    /// The changes that build the tables.
+    #[must_use]
+    pub fn to_changes(&self) -> Vec<SecurityChange> {
+        as_changes(self)
+    }
+
     /// Encodes all tables.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {

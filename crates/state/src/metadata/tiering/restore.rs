@@ -50,6 +50,7 @@ impl Machine {
             && self.queues == other.queues
             && self.schemas == other.schemas
             && self.mirrors == other.mirrors
+            && self.ledgers == other.ledgers
             && *self.tiering
                 == TieringTables {
                     claims: self.tiering.claims.clone(),
@@ -219,6 +220,12 @@ impl Machine {
         Arc::make_mut(&mut self.schemas).skip_ids(SCHEMA_IDS_SKIPPED);
         self.mirrors = Arc::clone(&backup.mirrors);
         Arc::make_mut(&mut self.mirrors).pause_all();
+        self.ledgers = Arc::clone(&backup.ledgers);
+        if backup.feature_level < FeatureLevel::FAILOVERS
+            && self.feature_level >= FeatureLevel::FAILOVERS
+        {
+            self.assume_source_schema_ids();
+        }
 
         let tables = self.tiering_mut();
         tables.staged.1.clear();

@@ -7,7 +7,8 @@ use serde::Serialize;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::queue::NewQueue;
 use tidelog_client::{Client, Position};
-use tidelog_types::{Offset, TopicName};
+use tidelog_types::queue::{PROTECTION_CONFIG, placeholder_name};
+use tidelog_types::{FeatureLevel, Offset, TopicName};
 
 use crate::commands::backup::{CopyArgs, groups_of, stored};
 use crate::commands::queue::label;
@@ -116,16 +117,16 @@ impl Readers {
         Ok(())
     }
 
-    /// Marks the copy of a queue's topic as used. The first queue of an unused topic with
-    /// `queue.protection` gets all its records, and AMQP and SQS clients cannot choose another start.
+    /// Marks where the copied records end, with a placeholder whose progress the first queue takes over. That
+    /// queue would otherwise get all records of a topic with `queue.protection`, or none of the new ones.
     pub(super) async fn finish_queues(
         &self,
         client: &Client,
         target: &TopicName,
     ) -> Result<(), Failure> {
         if self.has_queues {
-            let queue =
-                client.queue(format!("copy-{}", client.admin().describe_topic(target).await?.id));
+            let topic = client.admin().describe_topic(target).await?;
+            let queue = client.queue(placeholder_name(topic.id));
             queue
                 .create(
                     NewQueue::new()
@@ -134,7 +135,15 @@ impl Readers {
                         .discard_dead_letters(),
                 )
                 .await?;
-            queue.delete().await?;
+            let is_protected = topic
+                .configs
+                .iter()
+                .any(|config| config.name == PROTECTION_CONFIG && config.value == "true");
+            if !is_protected
+                || client.admin().cluster().await?.feature_level < FeatureLevel::FAILOVERS
+            {
+                queue.delete().await?;
+            }
         }
         Ok(())
     }

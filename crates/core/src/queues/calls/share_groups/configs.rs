@@ -101,7 +101,7 @@ impl ShareGroup {
     }
 }
 
-pub(super) fn interpret(
+pub(in crate::queues) fn interpret(
     configs: &Configs,
     now: Timestamp,
 ) -> Result<(QueueSettings, Start), Error> {

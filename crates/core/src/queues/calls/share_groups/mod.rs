@@ -15,6 +15,7 @@ use tidelog_state::queue::SHARE_NAMESPACE_PREFIX;
 use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
 
 pub use self::configs::CONFIG_DEFAULTS;
+pub(super) use self::configs::interpret;
 pub use self::members::Member;
 pub(crate) use self::members::Members;
 use super::{Access, NewQueue, QueueHandle, Queues, Response};

@@ -1,0 +1,184 @@
+//! Decides whether a former source's topic can follow its promoted copy.
+//!
+//! It can if both agree up to the end of the copy, and it ends at or before the first offset that the promoted
+//! cluster has given to its own producers. Records inside the failover gap then exist only here.
+
+use futures_util::FutureExt;
+use tidelog_kafka::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
+use tidelog_proto::v1::{
+    MirrorPartition, MirrorTopic, OffsetRange, RejoinedTopic, VerifyMirrorRequest,
+};
+use tidelog_state::metadata::Machine;
+use tidelog_types::TopicId;
+
+use super::verify;
+use crate::Error;
+use crate::mirror::link::Link;
+
+/// A local topic, and its promoted copy with that one's configs.
+#[derive(Clone, Copy)]
+pub(super) struct Pair<'a> {
+    pub(super) id: TopicId,
+    pub(super) local: &'a MirrorTopic,
+    pub(super) copy: &'a MirrorTopic,
+    pub(super) configs: &'a [SourceConfig],
+}
+
+/// Refuses a topic that may share no record with the source's.
+pub(super) fn unrelated(local: &MirrorTopic, refusal: String) -> RejoinedTopic {
+    let uncopied = local.partitions.iter().map(|partition| records_from(partition, 0)).collect();
+    RejoinedTopic { name: local.name.clone(), refusal, uncopied }
+}
+
+impl Pair<'_> {
+    pub(super) async fn judge(self, link: &Link) -> Result<RejoinedTopic, Error> {
+        let name = self.local.name.clone();
+        let mut uncopied =
+            Vec::from_iter(self.local.partitions.iter().map(|partition| self.uncopied(partition)));
+        if link.copies(self.id) {
+            return Ok(RejoinedTopic { name, refusal: String::new(), uncopied });
+        } else if let Some(difference) = self.compare_histories(link).await? {
+            return Ok(unrelated(self.local, difference));
+        }
+        let refusal =
+            self.offset_conflict().or_else(|| self.state_conflict(&link.cluster.machine()));
+        for (range, partition) in uncopied.iter_mut().zip(&self.local.partitions) {
+            // A new copy would lack the older records too.
+            if refusal.is_some() && self.history_end(partition) > 0 {
+                *range = records_from(partition, 0);
+            }
+        }
+        Ok(RejoinedTopic { name, refusal: refusal.unwrap_or_default(), uncopied })
+    }
+
+    /// For each partition, the end of the records that only this cluster has, if any partition has some.
+    pub(super) fn own_records(self) -> Option<Vec<i64>> {
+        let end = |partition| {
+            Some(self.uncopied(partition))
+                .filter(|range| range.start < range.end)
+                .map_or_else(|| self.history_end(partition), |range| range.end)
+        };
+        Some(Vec::from_iter(self.local.partitions.iter().map(end)))
+            .filter(|ends| ends.iter().any(|end| *end > 0))
+    }
+
+    /// Whether the copy has old records that this cluster has deleted.
+    pub(super) fn lacks_history(self) -> bool {
+        let start = |partition: &MirrorPartition| partition.log.unwrap_or_default().start;
+        self.local.partitions.iter().zip(&self.copy.partitions).any(|(local, copy)| {
+            start(copy) < start(local).min(copy.handover.unwrap_or_default().start)
+        })
+    }
+
+    /// The offsets of the records that the copy never got.
+    fn uncopied(self, partition: &MirrorPartition) -> OffsetRange {
+        records_from(partition, self.handover(partition).map_or(0, |handover| handover.start))
+    }
+
+    /// The end of the records below the copy's log start, or 0.
+    fn history_end(self, partition: &MirrorPartition) -> i64 {
+        let theirs =
+            self.copy.partitions.get(partition.partition as usize).and_then(|theirs| theirs.log);
+        let records = records_from(partition, 0);
+        Some(records.end.min(theirs.unwrap_or_default().start))
+            .filter(|end| records.start < *end)
+            .unwrap_or(0)
+    }
+
+    fn handover(self, partition: &MirrorPartition) -> Option<OffsetRange> {
+        self.copy.partitions.get(partition.partition as usize)?.handover
+    }
+
+    /// The local log may come from older disks or a backup, and have taken other records since.
+    async fn compare_histories(self, link: &Link) -> Result<Option<String>, Error> {
+        let session = link.core.own_session();
+        for partition in &self.local.partitions {
+            let Some(handover) = self.handover(partition).filter(|handover| handover.start > 0)
+            else {
+                continue;
+            };
+            let request = VerifyMirrorRequest {
+                name: link.name.clone(),
+                topic: self.local.name.clone(),
+                partition: partition.partition,
+                offsets: Some(OffsetRange { start: 0, end: handover.start }),
+                promoted_topic_id: self.copy.topic_id.clone(),
+                ..Default::default()
+            };
+            let difference = verify(&session, request).boxed().await?.difference;
+            if !difference.is_empty() {
+                return Ok(Some(format!(
+                    "partition {} has another history: {difference}",
+                    partition.partition
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    fn offset_conflict(self) -> Option<String> {
+        self.local.partitions.iter().find_map(|partition| {
+            let number = partition.partition;
+            let end = partition.log.unwrap_or_default().end;
+            let uncopied = self.uncopied(partition);
+            match self.handover(partition) {
+                None => Some(format!("the promoted topic has no partition {number}")),
+                Some(OffsetRange { end: first, .. }) if end > first => Some(format!("partition {number} ends at offset {end}, but the promoted topic has its own records from offset {first} on")),
+                Some(_) => (uncopied.start < self.history_end(partition)).then(|| "the promoted topic's log start has passed records that were never copied".to_owned()),
+            }
+        })
+    }
+
+    /// Why the clusters would disagree about state that they derive from records: keys, or the ids of messages.
+    fn state_conflict(self, machine: &Machine) -> Option<String> {
+        let theirs = |name: &str| {
+            self.configs
+                .iter()
+                .find(|config| config.name == name)
+                .and_then(|config| config.value.as_deref())
+                .unwrap_or_default()
+        };
+        let own_retention = machine
+            .topic_config(self.id)?
+            .compaction
+            .map(|policy| policy.delete_retention.as_millis());
+        let their_retention = theirs("delete.retention.ms")
+            .parse()
+            .ok()
+            .filter(|_| theirs("cleanup.policy").contains("compact"));
+        let tombstone_retention = own_retention.into_iter().chain(their_retention).min();
+        let is_indexed =
+            machine.topic(self.id)?.configs.key_config().is_some() || theirs("key.index") == "true";
+        if self
+            .local
+            .partitions
+            .iter()
+            .map(|partition| self.uncopied(partition))
+            .any(|range| range.start < range.end)
+        {
+            if tombstone_retention.is_some() || is_indexed {
+                return Some(
+                    "it is compacted or has a key index, and has records that were never copied"
+                        .to_owned(),
+                );
+            } else if let Some(queue) = machine
+                .queues()
+                .on_topic(self.id)
+                .find(|queue| queue.settings.dedup_window_ms.is_some())
+            {
+                return Some(format!(
+                    "it has records that were never copied, and queue {} would drop them as duplicates if they are sent again",
+                    queue.name
+                ));
+            }
+        }
+        let apart_ms =
+            self.copy.partitions.iter().filter_map(|partition| partition.lag_ms).max()?;
+        (u128::from(apart_ms) > tombstone_retention?).then(|| "the clusters were apart for longer than delete.retention.ms, so it may miss a tombstone".to_owned())
+    }
+}
+
+fn records_from(partition: &MirrorPartition, start: i64) -> OffsetRange {
+    let start = start.max(partition.log.unwrap_or_default().start);
+    OffsetRange { start, end: partition.records_end.max(start) }
+}

@@ -1,0 +1,76 @@
+//! Reads and changes a mirror's [`Ledger`]. Below the feature level `failovers`, only the controller's
+//! memory has it.
+
+use tidelog_state::metadata::{Ledger, MirrorChange, Section};
+use tidelog_types::FeatureLevel;
+use tidelog_types::sync::MutexExt;
+
+use super::link::change;
+use crate::cluster::Cluster;
+use crate::{Core, Error};
+
+/// The size at which a command takes no more entries.
+const COMMAND_BYTES: usize = 512 << 10;
+
+/// Keys with their new values. `None` removes an entry.
+pub(super) type Entries = Vec<(String, Option<String>)>;
+
+/// Whether the metadata has the ledgers.
+pub(super) fn is_replicated(cluster: &Cluster) -> bool {
+    cluster.machine().feature_level() >= FeatureLevel::FAILOVERS
+}
+
+pub(super) fn read(core: &Core, cluster: &Cluster, name: &str) -> Ledger {
+    if is_replicated(cluster) {
+        return cluster.machine().ledger(name);
+    }
+    core.mirrors.ledgers.locked().get(name).cloned().unwrap_or_default()
+}
+
+/// Stores those of `entries` that differ.
+pub(super) async fn record(
+    core: &Core,
+    cluster: &Cluster,
+    name: &str,
+    section: Section,
+    mut entries: Entries,
+) -> Result<(), Error> {
+    if !is_replicated(cluster) {
+        core.mirrors.ledgers.locked().entry(name.to_owned()).or_default().apply(section, &entries);
+        return Ok(());
+    }
+    let ledger = read(core, cluster, name);
+    entries.retain(|(key, value)| ledger.get(section, key) != value.as_deref());
+    while !entries.is_empty() {
+        let mut bytes = 0;
+        let last = entries.iter().position(|(key, value)| {
+            bytes += key.len() + value.as_ref().map_or(0, String::len);
+            bytes >= COMMAND_BYTES
+        });
+        let part = entries.drain(..last.map_or(entries.len(), |last| last + 1)).collect();
+        Box::pin(change(cluster, name, MirrorChange::Record(section, part))).await?;
+    }
+    Ok(())
+}
+
+/// Entries that add `keys`.
+pub(super) fn added(keys: impl IntoIterator<Item = String>) -> Entries {
+    keys.into_iter().map(|key| (key, Some(String::new()))).collect()
+}
+
+/// Entries that remove the keys of a section for which `is_gone` holds.
+pub(super) fn removed(
+    ledger: &Ledger,
+    section: Section,
+    is_gone: impl Fn(&str) -> bool,
+) -> Entries {
+    ledger
+        .section(section)
+        .filter(|(key, _)| is_gone(key))
+        .map(|(key, _)| (key.to_owned(), None))
+        .collect()
+}
+
+pub(super) fn to_json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).expect("all keys are text or numbers")
+}

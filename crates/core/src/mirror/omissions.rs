@@ -1,0 +1,176 @@
+//! What a mirror does not copy, and the operator's consent to that.
+
+use serde::{Deserialize, Serialize};
+use tidelog_proto::v1::MirrorOmission;
+use tidelog_state::metadata::{Ledger, MirrorSettings, Section};
+use tidelog_types::ErrorCode;
+use tidelog_types::inventory::{Kind, Path};
+
+use super::ledger;
+use crate::cluster::Cluster;
+use crate::request::at_most;
+use crate::{Core, Error, invalid};
+
+/// What can precede the colon in an item.
+const ITEM_TYPES: [&str; 5] = ["acl", "subject", "group", "tombstones", "history"];
+const ITEM_BYTES_MAX: usize = 1_024;
+const ACCEPTED_MAX: usize = 100_000;
+
+/// One finding of a pass. The ledger stores it as JSON.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Omission {
+    pub(super) severity: Severity,
+    pub(super) kind: String,
+    /// Empty if it concerns the whole mirror.
+    pub(super) topic: String,
+    pub(super) description: String,
+    /// The item that an operator must accept, or an empty string.
+    pub(super) item: String,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Severity {
+    /// A promotion and a failover need consent.
+    Consent,
+    /// The next pass tries again, and a promotion needs it to succeed.
+    Failure,
+    /// It makes `verify` fail.
+    Difference,
+    /// It follows from the mirror's settings or limits, or was accepted.
+    Note,
+}
+
+impl Omission {
+    /// The findings of the last passes.
+    pub(super) fn all(ledger: &Ledger) -> Vec<Self> {
+        let parse = |(_, json)| {
+            let mut omission: Self = serde_json::from_str(json).ok()?;
+            if ledger.has(Section::Accepted, &omission.item) {
+                omission.severity = Severity::Note;
+            }
+            Some(omission)
+        };
+        ledger.section(Section::LeftOut).filter_map(parse).collect()
+    }
+
+    /// The kinds of state that a promotion could carry, but not with these settings.
+    pub(super) fn of_settings(settings: &MirrorSettings) -> impl Iterator<Item = Self> {
+        Kind::ALL.iter().filter_map(|(kind, name, _)| {
+            let description = match missing_flag(*kind, settings) {
+                Some(flag) if *kind != Kind::SchemaHistory => {
+                    format!("{name} are not copied without {flag}")
+                }
+                None if *kind == Kind::GroupOffsets && settings.groups != ".*" => format!(
+                    "{name} are copied only for the groups that match {:.200}",
+                    settings.groups
+                ),
+                _ => return None,
+            };
+            Some(Self {
+                severity: Severity::Note,
+                kind: (*name).to_owned(),
+                topic: String::new(),
+                description,
+                item: String::new(),
+            })
+        })
+    }
+
+    /// Whether it matters to a call on `topics`, which are all topics if none is named.
+    pub(super) fn concerns(&self, topics: &[String]) -> bool {
+        topics.is_empty() || self.topic.is_empty() || topics.contains(&self.topic)
+    }
+
+    /// Whether the health check reports it.
+    pub(super) fn is_problem(&self) -> bool {
+        self.severity <= Severity::Failure
+    }
+
+    pub(super) fn text(&self) -> String {
+        match self.severity {
+            Severity::Consent => format!("{} (needs consent: {})", self.description, self.item),
+            _ => self.description.clone(),
+        }
+    }
+
+    pub(super) fn into_proto(self) -> MirrorOmission {
+        let Self { severity, kind, topic, description, item } = self;
+        let consent = if severity == Severity::Consent { item } else { String::new() };
+        MirrorOmission {
+            kind,
+            description,
+            topic,
+            consent,
+            is_difference: severity != Severity::Note,
+        }
+    }
+}
+
+/// The names of the kinds of state that a mirror with these settings copies.
+pub(super) fn copied_kinds(settings: &MirrorSettings) -> Vec<String> {
+    let is_copied =
+        |kind: Kind| kind.is_carried_by(Path::Promotion) && missing_flag(kind, settings).is_none();
+    Kind::ALL
+        .iter()
+        .filter(|(kind, ..)| is_copied(*kind))
+        .map(|(_, name, _)| (*name).to_owned())
+        .collect()
+}
+
+fn missing_flag(kind: Kind, settings: &MirrorSettings) -> Option<&'static str> {
+    match kind {
+        Kind::GroupOffsets if settings.groups.is_empty() => Some("--groups"),
+        Kind::Schemas | Kind::SchemaHistory if !settings.copies_schemas => Some("--schemas"),
+        Kind::Users | Kind::Tokens | Kind::Quotas if !settings.copies_users => Some("--users"),
+        Kind::Acls if !settings.copies_acls => Some("--acls"),
+        _ => None,
+    }
+}
+
+/// Fails if an omission that concerns `topics` lacks consent.
+pub(super) fn require_consent(omissions: &[Omission], topics: &[String]) -> Result<(), Error> {
+    let open =
+        Vec::from_iter(omissions.iter().filter(|omission| {
+            omission.severity == Severity::Consent && omission.concerns(topics)
+        }));
+    let Some(first) = open.first() else { return Ok(()) };
+    let items = std::collections::BTreeSet::from_iter(
+        open.iter().map(|omission| format!(" --accept '{}'", omission.item.replace('\'', r"'\''"))),
+    );
+    let message = format!(
+        "{}. To continue without what is left out, pass{}",
+        first.description,
+        String::from_iter(items)
+    );
+    Err(Error::new(ErrorCode::PolicyViolation, message))
+}
+
+pub(super) fn check_items(items: &[String]) -> Result<(), Error> {
+    at_most(items.len(), ACCEPTED_MAX, "items")?;
+    let is_valid = |item: &&String| {
+        item.len() <= ITEM_BYTES_MAX
+            && item
+                .split_once(':')
+                .is_some_and(|(kind, name)| ITEM_TYPES.contains(&kind) && !name.is_empty())
+    };
+    items.iter().find(|item| !is_valid(item)).map_or(Ok(()), |item| {
+        Err(invalid(format!(
+            "cannot accept {:?}: an item is one of {}, followed by a colon and a name",
+            format!("{item:.100}"),
+            ITEM_TYPES.join(", ")
+        )))
+    })
+}
+
+/// Records an operator's consent to checked items.
+pub(super) async fn accept(
+    core: &Core,
+    cluster: &Cluster,
+    name: &str,
+    items: &[String],
+) -> Result<(), Error> {
+    let known = ledger::read(core, cluster, name).section(Section::Accepted).count();
+    at_most(known + items.len(), ACCEPTED_MAX, "accepted items")?;
+    ledger::record(core, cluster, name, Section::Accepted, ledger::added(items.to_vec())).await
+}

@@ -1,0 +1,116 @@
+//! Tells whether the copies have the effects of a consumer's progress: a job's output, or a dead letter.
+//!
+//! Those were written before the progress was. So they lie below the ends that the source's partitions have
+//! after the mirror has read the progress.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use tidelog_proto::v1::MirrorTopic;
+use tidelog_types::Offset;
+use tokio::time::sleep;
+
+use super::{Job, Pass, Run, Step, topics};
+use crate::Error;
+use crate::mirror::link::Link;
+use crate::mirror::source::Layout;
+use crate::mirror::status;
+
+/// The pauses in which a copy without a backlog reaches the horizon.
+const WAITS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
+
+/// The local logs, by topic and partition. `None` if a partition has no leader.
+pub(super) type Logs = BTreeMap<String, Vec<Option<Range<Offset>>>>;
+
+/// The ends of the source's partitions, by topic. `None` if an end is unknown.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Horizon(BTreeMap<String, Vec<Option<Offset>>>);
+
+impl Horizon {
+    /// Reads the ends of the topics that `matter`, and gives their copies a moment to reach them.
+    pub(super) async fn read(
+        link: &Link,
+        matters: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Result<(Self, Logs), Error> {
+        let layout = link.layout(None).await?;
+        let mut selected =
+            topics::select(&Run::new(link, Step::Topics, Pass::Compare), &layout).await?;
+        let machine = link.cluster.machine();
+        if selected.iter().any(|topic| {
+            machine
+                .topic_by_name(&topic.name)
+                .is_none_or(|local| local.partitions.len() < topic.partitions as usize)
+        }) {
+            Job::of(&link.core, &link.name).new_partitions.notify_one();
+        }
+        selected.retain(|topic| matters(&topic.name));
+        let ends = link.ends(&layout, selected.into_iter().map(|topic| topic.name).collect()).await;
+        let horizon = Self(
+            ends.into_iter()
+                .map(|(name, ends)| (name, ends.into_iter().map(Result::ok).collect()))
+                .collect(),
+        );
+        let mut found = logs(link, &layout).await;
+        for wait in WAITS {
+            if horizon.lagging(&found).is_some() {
+                sleep(wait).await;
+                found = logs(link, &layout).await;
+            }
+        }
+        Ok((horizon, found))
+    }
+
+    /// The part for the topics that `matter`.
+    pub(super) fn of(&self, matters: impl Fn(&str) -> bool) -> Self {
+        Self(
+            self.0
+                .iter()
+                .filter(|(name, _)| matters(name))
+                .map(|(name, ends)| (name.clone(), ends.clone()))
+                .collect(),
+        )
+    }
+
+    /// Replaces the ends that cannot be reached with those of a `later` horizon.
+    pub(super) fn repair(&mut self, later: &Self) {
+        self.0.retain(|name, ends| {
+            let Some(later) = later.0.get(name) else { return false };
+            ends.truncate(later.len());
+            for (end, later) in ends.iter_mut().zip(later) {
+                *end = end.iter().chain(later).min().copied();
+            }
+            true
+        });
+    }
+
+    /// A topic whose copy has not reached the horizon.
+    pub(super) fn lagging(&self, logs: &Logs) -> Option<&str> {
+        let copied = |name, number: usize| Some(logs.get(name)?.get(number)?.as_ref()?.end);
+        let mut topics = self.0.iter();
+        let (name, _) = topics.find(|(name, ends)| {
+            ends.iter().enumerate().any(|(number, end)| {
+                end.is_none_or(|end| copied(*name, number).unwrap_or_default() < end)
+            })
+        })?;
+        Some(name)
+    }
+}
+
+/// The logs of the copies, without those whose offsets may name other records at the source.
+pub(super) async fn logs(link: &Link, layout: &Layout) -> Logs {
+    let ids = link.cluster.machine().mirrors().unpromoted(&link.name);
+    let topics = status::survey(&link.core, &link.cluster, "", &ids).await.topics;
+    let is_same = |topic: &MirrorTopic| {
+        topic.state != status::STOPPED
+            && layout.topics.contains_key(&topic.name)
+            && layout.why_gone(&topic.name, status::source_id(topic)).is_none()
+    };
+    let logs = |topic: MirrorTopic| {
+        (
+            topic.name,
+            topic.partitions.iter().map(|partition| partition.log.map(Range::from)).collect(),
+        )
+    };
+    topics.into_iter().filter(is_same).map(logs).collect()
+}
