@@ -43,6 +43,22 @@
         </dependency>
       </dependencies>
     </profile>
+    <!-- An older broker, as the source of a mirror. -->
+    <profile>
+      <id>kafka3-broker</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.kafka</groupId>
+          <artifactId>kafka_2.13</artifactId>
+          <version>3.9.1</version>
+        </dependency>
+        <dependency>
+          <groupId>org.slf4j</groupId>
+          <artifactId>slf4j-simple</artifactId>
+          <version>1.7.36</version>
+        </dependency>
+      </dependencies>
+    </profile>
     <!-- Connect and MirrorMaker 2. The file connectors must match the runtime's version. -->
     <profile>
       <id>connect</id>

@@ -6,7 +6,7 @@ import grpc
 import pytest
 from harness.processes import TIMEOUT_S, Process, run, wait_until
 from harness.rdkafka import unique
-from harness.records import BASE_TIME_MS
+from harness.records import BASE_TIME_MS, Record
 from harness.transactions import read_all
 
 pytestmark = pytest.mark.tidelog_only
@@ -139,3 +139,45 @@ def test_the_preview_names_the_hash_and_the_share_of_keys_that_move(
     )
     report(f"{hash_name}: {preview['moved_percent']:.1f} % predicted, {moved:.1f} % moved")
     assert abs(preview["moved_percent"] - moved) < 2
+
+
+def test_the_first_queue_of_a_copy_delivers_the_records_that_came_before_it(cli):
+    source, target = unique("jobs"), unique("jobs")
+    queues = lambda: [it["queue"] for it in cli.query("queue", "list") if it["topic"] == target]
+    cli.run("queue", "create", source)
+    cli.run("queue", "send", source, "done")
+    cli.run("queue", "receive", source)
+    cli.run("topic", "copy", source, target, "--partitions", 2, "-y")
+    assert [name[:5] for name in queues()] == ["copy-"]
+    cli.run("produce", target, stdin="early\n")
+    cli.run("queue", "create", target, "--from", "end")
+    assert queues() == [target]
+    assert cli.run("queue", "receive", target, "-n", 2, "--wait", "2s") == "early\n"
+
+
+def grow_compacted_topic(cli, rdkafka, later_ms):
+    """Writes 40 keys to 2 partitions, and all but the last 10 again to 3, some as tombstones."""
+    topic = rdkafka.create_topic(2, {"cleanup.policy": "compact"})
+    old = {b"%d" % key: b"old" for key in range(40)}
+    new = {b"%d" % key: b"new" if key % 3 else None for key in range(30)}
+    cli.produce(topic, [Record(0, BASE_TIME_MS, *pair) for pair in old.items()])
+    cli.run("topic", "add-partitions", topic, "--total", 3, "-y")
+    rdkafka.wait_for_topic(topic, 3)
+    cli.produce(topic, [Record(0, BASE_TIME_MS + later_ms, *pair) for pair in new.items()])
+    return topic, old | new
+
+
+def test_a_copy_of_a_compacted_topic_that_gained_partitions_has_the_newest_values(cli, rdkafka):
+    topic, expected = grow_compacted_topic(cli, rdkafka, later_ms=1_000)
+    target = unique("copy")
+    command = ["topic", "copy", topic, target, "--partitions", 4, "-y"]
+    assert "--partitioner" in cli.error(*command)
+    cli.run(*command, "--partitioner", "murmur2")
+    assert {key: found[-1][0] for key, found in histories(rdkafka, target).items()} == expected
+
+
+def test_a_copy_is_refused_if_timestamps_and_the_hash_disagree_on_the_newest_value(cli, rdkafka):
+    topic, _ = grow_compacted_topic(cli, rdkafka, later_ms=-1_000)
+    command = ["topic", "copy", topic, unique("copy"), "--partitions", 4, "-y"]
+    assert "key" in cli.error(*command, "--partitioner", "murmur2")
+    cli.run("produce", topic, "-k", "key", stdin="still writable\n")

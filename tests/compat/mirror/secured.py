@@ -3,6 +3,7 @@
 import os
 
 from harness.certificates import Certificates
+from harness.clusters import Tidelog
 from harness.logins import Login
 from harness.processes import free_port, run
 from harness.secured import SecuredTidelog
@@ -34,16 +35,37 @@ class SecuredSite(Site, SecuredTidelog):
         super().__exit__()
 
 
+class _OneBroker(Tidelog):
+    def __init__(self, folder, binary, front_ends):
+        super().__init__(folder, binary, front_ends, size=1)
+
+
+class SingleSecuredSite(SecuredSite, _OneBroker):
+    """One broker, for a test that needs a target of its own."""
+
+
 class SecuredSource(Source):
-    """One broker, with the PLAIN users `admin` and `shop`, whose passwords end in `-secret`."""
+    """One broker. The PLAIN password of each of `USERS` is its name followed by `-secret`."""
+
+    USERS = ("admin", "shop", "audit", "oidc:carol")
 
     def __init__(self, folder, java):
         super().__init__(folder, java, size=1)
         self.certificates = Certificates(folder)
-        self.admin = Login(
-            "User:admin", ClientTls(self.certificates.root, None), "PLAIN", "admin", "admin-secret"
-        )
+        self.admin = self.login("admin")
         self.client_config = self.admin.rdkafka()
+
+    def login(self, user):
+        tls = ClientTls(self.certificates.root, None)
+        return Login(f"User:{user}", tls, "PLAIN", user, f"{user}-secret")
+
+    def sasl_file(self, **sasl):
+        """A source file with these keys in its last section, `[sasl]`."""
+        keys = "".join(f"{key} = '{value}'\n" for key, value in sasl.items())
+        return f"{self.source_file()}[tls]\nca = '{self.certificates.root.cert}'\n[sasl]\n{keys}"
+
+    def file_for(self, user):
+        return self.sasl_file(mechanism="PLAIN", username=user, password=self.login(user).secret)
 
     def _overrides(self, broker):
         server = self.certificates.server
@@ -52,6 +74,7 @@ class SecuredSource(Source):
             run(["openssl", "pkey", "-in", server.key]).stdout + server.cert.read_text()
         )
         module = "org.apache.kafka.common.security"
+        users = " ".join(f'"user_{user}"="{self.login(user).secret}"' for user in self.USERS)
         return f"""{super()._overrides(broker)}\
 listeners=SASL_SSL://{self.addresses[broker]},CONTROLLER://{self._controllers[broker]},\
 PLAINTEXT://127.0.0.1:{free_port()}
@@ -59,8 +82,7 @@ listener.security.protocol.map=SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT,PLAINTEXT:
 ssl.keystore.type=PEM
 ssl.keystore.location={store}
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512
-listener.name.sasl_ssl.plain.sasl.jaas.config={module}.plain.PlainLoginModule required \
-user_admin="admin-secret" user_shop="shop-secret";
+listener.name.sasl_ssl.plain.sasl.jaas.config={module}.plain.PlainLoginModule required {users};
 listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={module}.scram.ScramLoginModule required;
 listener.name.sasl_ssl.scram-sha-512.connections.max.reauth.ms=5000
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer

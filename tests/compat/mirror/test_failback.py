@@ -148,8 +148,11 @@ def test_a_rejoin_does_not_trim_the_only_copy_of_a_record(primary, site):
     topic = fail_over_with_lag(primary, site)
     site.rdkafka.produce(topic, numbered(1))
     assert site.cli.query("topic", "trim", topic, "--before", "end", "-y")[0]["deleted"] == 11
-    assert "never copied" in primary.add_source(site.source_file()).error("rejoin", topic)
-    assert primary.offsets(topic) == list(range(15))
+    back = primary.add_source(site.source_file())
+    assert topic in str(back.run("rejoin", topic)["warnings"])
+    site.rdkafka.produce(topic, numbered(1))
+    back.wait_for_end(topic, GAP + 12)
+    assert primary.offsets(topic) == [*range(15), GAP + 11]
 
 
 @pytest.mark.parametrize("command", ["topic trim {} --before end", "queue seek {} --to end"])

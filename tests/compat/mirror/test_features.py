@@ -4,6 +4,7 @@ from contextlib import closing
 
 import pika
 import pytest
+import requests
 from confluent_kafka import KafkaError
 from harness.amqp import Pika
 from harness.processes import TIMEOUT_S, wait_until
@@ -129,7 +130,10 @@ def test_schemas_keep_their_ids_and_a_clash_blocks_the_promotion(primary, site):
             site.rdkafka.produce(topic, numbered(1))
 
         clash = here.register_schema("local", avro(ITEM))
-        assert there.register_schema("remote", avro(NOTE)) == clash
+        primary.cli.run("schema", "config", "remote", "--mode", "import", "-y")
+        imported = {"schema": avro(NOTE).schema_str, "id": clash, "version": 1}
+        url = f"http://{primary.listeners['registry'][1]}/subjects/remote/versions"
+        requests.post(url, json=imported, timeout=TIMEOUT_S).raise_for_status()
         assert f"id {clash}" in mirror.error("promote", other)
         wait_until(lambda: site.metric("tidelog_mirror_problems") > 0, "the metric")
         primary.rdkafka.produce(other, numbered(1))
@@ -212,13 +216,15 @@ def test_temporary_queues_stay_behind_and_a_refused_publish_reaches_no_queue(pri
         assert site.cli.consume(f"{name}a") == []
 
 
-def test_the_successor_of_a_copied_queue_repeats_no_finished_record(site):
+def test_the_successor_of_a_copied_queue_delivers_exactly_the_new_records(site):
     queue, successor = unique("jobs"), unique("jobs")
     site.cli.run("queue", "create", queue)
     site.cli.run("queue", "send", queue, "done")
     site.cli.run("queue", "receive", queue)
     site.cli.run("topic", "copy", queue, successor, "--partitions", 2, "-y")
+    site.cli.run("produce", successor, stdin="early\n")
     with closing(Pika(site)) as amqp:
-        assert amqp.channel().queue_declare(successor, durable=True).method.message_count == 0
+        amqp.channel().queue_declare(successor, durable=True)
     site.cli.run("queue", "send", successor, "new")
-    assert site.cli.run("queue", "receive", successor, "-n", 2, "--wait", "2s") == "new\n"
+    received = site.cli.run("queue", "receive", successor, "-n", 3, "--wait", "2s")
+    assert sorted(received.split()) == ["early", "new"]

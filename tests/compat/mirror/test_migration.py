@@ -4,9 +4,10 @@ import shutil
 from contextlib import closing
 
 import pytest
+from confluent_kafka import KafkaError
 from harness.logins import Login
 from harness.processes import run, wait_until
-from harness.rdkafka import Rdkafka, poll, to_record
+from harness.rdkafka import Rdkafka, poll, raises, to_record
 from harness.records import numbered
 
 from .secured import SecuredSite, SecuredSource, shell
@@ -55,11 +56,6 @@ def kafka(installed, kafka_bin, site, tmp_path_factory):
         ("old-ca.pem", "PLAIN shop wrong", "Invalid username or password"),
         ("old-ca.pem", "SCRAM-SHA-512 shop wrong", "invalid credentials"),
         ("old-ca.pem", "SCRAM-SHA-256 shop shop-secret", "SCRAM-SHA-512"),
-        (
-            "old-ca.pem",
-            "PLAIN shop shop-secret",
-            "configs of topic orders: TOPIC_AUTHORIZATION_FAILED",
-        ),
     ],
 )
 def test_a_refused_connection_names_its_cause(kafka, site, ca, login, cause):
@@ -70,7 +66,7 @@ def test_a_refused_connection_names_its_cause(kafka, site, ca, login, cause):
 
 
 def test_the_page_moves_a_topic_a_group_and_their_acls(kafka, site, kafka_bin):
-    user, file, create, users, check, promote, clean_up = code_blocks(
+    user, file, create, users, check, promote, revoke, clean_up = code_blocks(
         "kafka-migration.md", {"kafka-1:9093": kafka.bootstrap}
     )
     env = {
@@ -95,7 +91,14 @@ def test_the_page_moves_a_topic_a_group_and_their_acls(kafka, site, kafka_bin):
     assert "orders/0\t100" in follow(check)
     kafka.rdkafka.produce("orders", numbered(100, start=100))
     kafka.rdkafka.commit("billing", "orders", 170)
-    follow(promote + clean_up)
+    # The page's commands run in one shell, which keeps the variable from step 1.
+    follow(user.splitlines(keepends=True)[0] + promote + revoke)
+    with (
+        closing(Rdkafka(kafka.bootstrap, kafka.login("shop").rdkafka())) as clients,
+        raises(KafkaError.TOPIC_AUTHORIZATION_FAILED),
+    ):
+        clients.produce("orders", numbered(1), acks="all")
+    follow(clean_up)
 
     shop = Login("User:shop", site.client, "PLAIN", "shop", "a-new-shop-secret")
     with closing(Rdkafka(site.bootstrap, shop.rdkafka())) as clients:

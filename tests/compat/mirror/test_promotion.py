@@ -11,6 +11,8 @@ from harness.tails import CLIENTS, Tail
 from harness.transactions import values
 from test_streaming import LONG_TIMEOUT_S, Pipeline, suspicious
 
+from .reports import attempt
+
 pytestmark = [pytest.mark.jvm, pytest.mark.tidelog_only]
 
 
@@ -28,6 +30,20 @@ def test_the_first_writes_of_new_producers_are_not_taken_for_duplicates(kafka, s
     expected = sorted(values(kafka.rdkafka, topic) * 2)
     assert len(expected) == 20
     wait_until(lambda: values(site.rdkafka, topic) == expected, "all records")
+
+
+def test_verify_finds_a_record_that_reached_the_source_after_the_promotion(kafka, site):
+    topic = kafka.rdkafka.create_topic()
+    kafka.rdkafka.produce(topic, numbered(10))
+    mirror = site.mirror(kafka, topic)
+    mirror.run("promote", "--all")
+    site.rdkafka.produce(topic, numbered(5, start=10))
+    assert [(found["equal"], found["difference"]) for found in mirror.run("verify")] == [(10, None)]
+    kafka.rdkafka.produce(topic, numbered(1, start=10))
+    done = attempt(mirror, "verify")
+    assert done.returncode == 1
+    assert topic in done.stderr
+    assert "after" in done.stderr
 
 
 @pytest.fixture(scope="module")

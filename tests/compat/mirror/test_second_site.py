@@ -10,6 +10,7 @@ from harness.rdkafka import Rdkafka
 from harness.records import numbered
 from registry.clients import ID, NOTE, avro, connect
 
+from .peers import SCHEMA_GAP
 from .secured import SecuredSite, shell
 from .sites import GAP, Mirror, code_blocks
 
@@ -74,7 +75,8 @@ def test_the_page_fails_over_and_back(sites, tmp_path):
     for broker in east.brokers.values():
         broker.kill()
     follow(fail_over)
-    assert work(west, ID, NOTE) == (GAP + 1, 2)
+    offset, schema = work(west, ID, NOTE)
+    assert offset == GAP + 1 and schema > SCHEMA_GAP
     west.cli.run("user", "delete", revoked_later.user, "-y")
     west.cli.run("topic", "create", "returns")
 
@@ -83,7 +85,7 @@ def test_the_page_fails_over_and_back(sites, tmp_path):
     east.wait_until_healthy()
     follow(rejoin + swap)
     assert east.rdkafka.committed("billing", "orders") == {0: GAP + 1}
-    assert work(east, ID, NOTE) == (GAP + 2, 2)
+    assert work(east, ID, NOTE) == (GAP + 2, schema)
     east.cli.run("produce", "returns", stdin="first\n")
     Mirror(west, "east").wait_for_end("orders", GAP + 3)
     Mirror(west, "east").wait_for_end("returns", 1)

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewPartitions
-from harness.processes import run, wait_until
+from harness.processes import TIMEOUT_S, run, wait_until
 from harness.rdkafka import COMPACT, result
 from harness.records import Record, numbered
 
@@ -118,6 +118,32 @@ def test_a_copy_that_may_have_missed_a_tombstone_stops(kafka, site):
         wait_until(lambda: has_dropped(kafka, b"key-2"), "the source's compaction")
         mirror.run("resume")
         mirror.wait_for_problem(topic, "stopped", "delete.retention.ms")
+        mirror.run("accept", f"tombstones:{topic}")
+        mirror.run("resume")
+        (last,) = kafka.rdkafka.produce(topic, numbered(1))
+        mirror.wait_for_end(topic, last.offset() + 1)
+
+
+def test_empty_fetches_below_the_high_watermark_are_reported(kafka, site):
+    blocked = kafka.rdkafka.create_topic()
+    producer = kafka.transact(blocked, "open")
+    with mirrored(kafka, site) as (mirror, topic):
+        with stopped(kafka):
+            # The log now ends at offset 20, but has no batch after offset 9.
+            kafka.segment(topic).with_stem(f"{20:020}").touch()
+        mirror.pause()
+        control = site.mirror(kafka, blocked)
+        mirror.run("resume")
+        mirror.wait_for_problem(topic, "waiting", "returns no records")
+        assert "returns no records" in mirror.error("promote", topic, "--wait", "2s")
+        # An open transaction also causes empty fetches, but is not a fault of the source.
+        assert "returns no records" not in str(control.run("status"))
+        kafka.rdkafka.produce(topic, numbered(1))
+        mirror.wait_for_end(topic, 21)
+        mirror.wait_for(topic, lambda status: status["state"] == "copying")
+        assert site.offsets(topic) == [*range(10), 20]
+    producer.abort_transaction(TIMEOUT_S)
+    control.run("delete")
 
 
 @pytest.mark.parametrize(("position", "cause"), [(100, "CRC"), (16, "record format 1")])

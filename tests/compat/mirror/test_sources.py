@@ -6,6 +6,8 @@ from threading import Thread
 
 import pytest
 from harness.processes import TIMEOUT_S, free_port
+from kafka.protocol.metadata import ApiVersionsResponse
+from kafka.protocol.sasl import SaslAuthenticateResponse, SaslHandshakeResponse
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -73,3 +75,33 @@ def test_a_malformed_response_is_refused(site, response, cause):
         server.settimeout(TIMEOUT_S)
         Thread(target=respond).start()
         assert cause in refusal(site, f"bootstrap = ['127.0.0.1:{server.getsockname()[1]}']")
+
+
+def test_oauthbearer_sends_its_extensions_and_reports_the_refusal(site):
+    """Apache Kafka ignores extensions, so a mock broker checks the message of RFC 7628."""
+    requests = []
+    responses = [
+        ApiVersionsResponse[0](api_keys=[(17, 1, 1), (36, 1, 1)]),
+        SaslHandshakeResponse[1](mechanisms=["OAUTHBEARER"]),
+        SaslAuthenticateResponse[1](error_code=58, error_message="unknown pool", auth_bytes=b""),
+    ]
+
+    def respond():
+        with server.accept()[0] as connection, connection.makefile("rb") as frames:
+            for response in responses:
+                requests.append(frames.read(int.from_bytes(frames.read(4))))
+                response.with_header(correlation_id=int.from_bytes(requests[-1][4:8]))
+                connection.sendall(response.encode(header=True, framed=True))
+
+    (site.folder / "mirror.jwt").write_text("s3cret\n")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(TIMEOUT_S)
+        Thread(target=respond).start()
+        file = f"""bootstrap = ['127.0.0.1:{server.getsockname()[1]}']
+[sasl]
+mechanism = 'OAUTHBEARER'
+token_file = 'mirror.jwt'
+extensions = {{ cluster = 'lkc-1', pool = 'p' }}
+"""
+        assert "unknown pool" in refusal(site, file)
+    assert requests[-1].endswith(b"n,,\x01auth=Bearer s3cret\x01cluster=lkc-1\x01pool=p\x01\x01")
