@@ -76,5 +76,6 @@ def inspect(tenant, _rng, role):
         offsets = committed(tenant, group, role)
         backlog = sorted(records.values(unread(logs, offsets))) if offsets else "no offsets"
         tenant.observe("group-offsets", f"unread by {group}", backlog)
-        metadata = {partition: entry.metadata for partition, entry in offsets.items()}
+        # A coordinator stores the start of an added partition, without metadata, when it first has to.
+        metadata = {number: entry.metadata for number, entry in offsets.items() if entry.metadata}
         tenant.observe("group-offsets/metadata", group, metadata)

@@ -18,8 +18,9 @@ use crate::cluster::rejected;
 use crate::coordinator::LocalCoordinator;
 
 /// The leader epoch of a copied offset. Clients read it as "none", and no client can store it. The
-/// source's own epoch would make Java's consumer ignore this cluster's metadata.
-const COPIED: Option<i32> = Some(-1);
+/// source's own epoch would make Java's consumer ignore this cluster's metadata. A restored offset has
+/// it too, because its time is also that of the copy.
+pub(crate) const COPIED: Option<i32> = Some(-1);
 
 /// Committing this offset, which is -1 on the wire, deletes the stored one.
 const DELETED: Offset = Offset(u64::MAX);

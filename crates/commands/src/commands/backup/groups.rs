@@ -30,13 +30,15 @@ pub(super) async fn committed(client: &Client, topic: &TopicName) -> Result<Vec<
     let mut commits = Vec::new();
     for group in groups_of(client, topic).await? {
         commits.extend(group.partitions.into_iter().filter_map(|at| {
-            let committed = at.committed?;
-            Some(Commit {
-                group: group.group.to_string(),
-                partition: at.partition.partition.0,
-                offset: committed.offset.0,
-                metadata: committed.metadata,
-            })
+            let (offset, metadata) = match at.committed {
+                Some(committed) => (committed.offset.0, committed.metadata),
+                // The group will read this added partition from its beginning. After an import, the
+                // coordinator could no longer tell that it is newer than the group.
+                None if at.member.is_none() => (0, String::new()),
+                None => return None,
+            };
+            let partition = at.partition.partition.0;
+            Some(Commit { group: group.group.to_string(), partition, offset, metadata })
         }));
     }
     Ok(commits)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tidelog_proto::v1::{RestoreOffsetsRequest, RestoreOffsetsResponse};
 use tidelog_state::group::{Command, Group, Machine, OffsetChange};
-use tidelog_state::metadata::ClusterId;
+use tidelog_state::metadata::{ClusterId, MirrorTables};
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
 use tokio::time::Instant;
 
@@ -16,6 +16,7 @@ use crate::cluster::hosted::ReplicaState;
 use crate::cluster::route::LeaderCall;
 use crate::cluster::{Cluster, rejected};
 use crate::coordinator::{TO_COORDINATOR, create_coordinators, not_coordinator};
+use crate::groups::COPIED;
 use crate::tiering::custody::Intent;
 use crate::tiering::status::Survey;
 use crate::tiering::store::{Context, concurrently};
@@ -77,7 +78,8 @@ pub(super) async fn restore(
             .map_err(call_failed)?;
         let mut steps = Vec::new();
         for (name, group) in coordinator.groups() {
-            for offsets in limited(name, group, survey, &rewind).chunks(OFFSETS_PER_COMMAND) {
+            let offsets = limited(name, group, survey, &rewind, machine.mirrors());
+            for offsets in offsets.chunks(OFFSETS_PER_COMMAND) {
                 steps.push(send(
                     &cx.cluster,
                     Command::Restore { group: name.clone(), offsets: offsets.to_vec() },
@@ -116,7 +118,13 @@ pub(crate) async fn store(
 
 /// The offsets in restored partitions. Those beyond the restored records move past the gap. All lose their
 /// leader epochs, which belong to the other cluster.
-fn limited(name: &GroupName, group: &Group, survey: &Survey, rewind: &Rewind) -> Vec<OffsetChange> {
+fn limited(
+    name: &GroupName,
+    group: &Group,
+    survey: &Survey,
+    rewind: &Rewind,
+    mirrors: &MirrorTables,
+) -> Vec<OffsetChange> {
     let earlier = rewind.offsets(name);
     let offsets = group.offsets().filter_map(|(&(topic, partition), committed)| {
         let report = survey.leader(RaftGroupId::new(topic, partition))?;
@@ -127,12 +135,14 @@ fn limited(name: &GroupName, group: &Group, survey: &Survey, rewind: &Rewind) ->
                 .map_or(restored.start, |offset| restored.start.max(*offset))
         });
         let offset = limit.map_or(committed.offset, |limit| committed.offset.min(limit));
+        // A mirror must not lower what a client has committed on the copy.
+        let is_own = mirrors.copying(topic).is_some() && committed.leader_epoch != COPIED;
         Some(OffsetChange {
             topic,
             name: group.topic_name(topic)?.clone(),
             partition,
             offset: if offset < restored.end { offset } else { log.end },
-            leader_epoch: None,
+            leader_epoch: COPIED.filter(|_| !is_own),
             metadata: if offset == committed.offset {
                 committed.metadata.clone()
             } else {

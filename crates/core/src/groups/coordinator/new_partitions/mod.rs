@@ -16,7 +16,7 @@
 //!   committed one is either new, or was left out by an offset reset or by a member that crashed
 //!   early. It counts as new unless its first record is older than the group's commits
 //!   ([`Candidate`]). This check compares times from the clocks of two leaders: the partition's and
-//!   the coordinator's.
+//!   the coordinator's. After a mirror or a restore has copied the offsets, it always counts as new.
 //!
 //! This module uses only commands that every broker version understands, so it works at any feature
 //! level.

@@ -8,6 +8,7 @@ use tidelog_state::metadata::Machine;
 use tidelog_types::{GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId, TopicName};
 
 use super::first_records::FirstRecord;
+use crate::groups::COPIED;
 
 /// A partition that may have been created while no member subscribed to its topic.
 #[derive(Clone, Debug)]
@@ -64,7 +65,7 @@ pub(crate) fn added_to_committed_topics(machine: &Machine, group: &Group) -> Vec
         let is_live = machine.topic_by_name(topic.name.as_str()).is_some_and(|live| live.id == id);
         if is_live && listed_partitions(group, id, &topic.name) == 0 {
             let added = highest.0.saturating_add(1)..topic.partitions.len() as u32;
-            let candidate = |start| Candidate { start, group_began_by: Some(oldest_commit) };
+            let candidate = |start| Candidate { start, group_began_by: oldest_commit };
             candidates.extend(starts_at_zero(id, &topic.name, added).map(candidate));
         }
     }
@@ -132,13 +133,15 @@ fn listed_partitions(group: &Group, topic: TopicId, name: &TopicName) -> u32 {
     listed.map_or(0, |(_, count)| *count)
 }
 
-/// The highest committed partition and the oldest commit time of each topic.
-fn commits_by_topic(group: &Group) -> BTreeMap<TopicId, (PartitionId, Timestamp)> {
+/// The highest committed partition and the oldest commit time of each topic. That time is unknown if
+/// an offset comes from another cluster.
+fn commits_by_topic(group: &Group) -> BTreeMap<TopicId, (PartitionId, Option<Timestamp>)> {
     let mut topics = BTreeMap::new();
     for ((topic, partition), committed) in group.offsets() {
-        let (highest, oldest) = topics.entry(*topic).or_insert((*partition, committed.time));
+        let time = (committed.leader_epoch != COPIED).then_some(committed.time);
+        let (highest, oldest) = topics.entry(*topic).or_insert((*partition, time));
         *highest = (*highest).max(*partition);
-        *oldest = (*oldest).min(committed.time);
+        *oldest = (*oldest).min(time);
     }
     topics
 }
