@@ -150,7 +150,7 @@ def test_the_first_queue_of_a_copy_delivers_the_records_that_came_before_it(cli)
     cli.run("topic", "copy", source, target, "--partitions", 2, "-y")
     assert [name[:5] for name in queues()] == ["copy-"]
     cli.run("produce", target, stdin="early\n")
-    cli.run("queue", "create", target, "--from", "end")
+    cli.run("queue", "create", target)
     assert queues() == [target]
     assert cli.run("queue", "receive", target, "-n", 2, "--wait", "2s") == "early\n"
 
@@ -181,3 +181,11 @@ def test_a_copy_is_refused_if_timestamps_and_the_hash_disagree_on_the_newest_val
     command = ["topic", "copy", topic, unique("copy"), "--partitions", 4, "-y"]
     assert "key" in cli.error(*command, "--partitioner", "murmur2")
     cli.run("produce", topic, "-k", "key", stdin="still writable\n")
+
+
+def test_a_copy_counts_the_keys_whose_tombstones_may_be_gone(cli, rdkafka):
+    topic, _ = grow_compacted_topic(cli, rdkafka, later_ms=1_000)
+    command = ["topic", "copy", topic, unique("copy"), "--partitions", 4, "-y"]
+    warnings = run([*cli.command, *command, "--partitioner", "murmur2"]).stderr
+    assert "only outside their current partition" in warnings
+    assert "kept its order" not in warnings

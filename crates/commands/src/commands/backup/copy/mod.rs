@@ -73,7 +73,7 @@ pub(crate) async fn run(globals: &Globals, args: &CopyArgs) -> Result<ExitCode, 
     readers
         .warnings
         .iter()
-        .chain(&placement.warning())
+        .chain(&placement.warning().filter(|_| !newest::is_compacted(&source)))
         .for_each(|warning| warn(globals.color(), warning));
     note_differences(globals.color(), inventory::Path::Copy);
     let verdict = match records {
@@ -104,7 +104,7 @@ async fn copy(
     // More records may have arrived since the first check.
     let mut readers = Readers::check(client, args).await?;
     let newest = Newest::find(client, source, placement).await?;
-    readers.warnings.extend(newest.warning());
+    readers.warnings.extend(newest.warnings());
 
     if !exists(client, target, args.partitions).await? {
         destination::create_lenient(client, target, new_topic(source, args), &own_configs(source))

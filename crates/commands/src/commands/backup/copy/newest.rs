@@ -23,6 +23,8 @@ use crate::terminal::record::Consumed;
 pub(super) struct Newest {
     hashers: [RandomState; 2],
     partitions: HashMap<[u64; 2], PartitionId>,
+    /// The number of keys that are only in partitions where producers no longer write them.
+    strays: usize,
 }
 
 /// A key's last record in one partition.
@@ -43,11 +45,7 @@ impl Newest {
         placement: &Placement<'_>,
     ) -> Result<Self, Failure> {
         let mut newest = Self::default();
-        let is_compacted = source
-            .configs
-            .iter()
-            .any(|config| config.name == "cleanup.policy" && config.value.contains("compact"));
-        if !is_compacted || source.partitions.len() == 1 || !placement.allows_misplaced() {
+        if !is_compacted(source) || source.partitions.len() == 1 || !placement.allows_misplaced() {
             return Ok(newest);
         }
         let partitions = stored::partitions(&source.name, source.partitions.len());
@@ -72,6 +70,8 @@ impl Newest {
                 offset: record.offset.0,
             });
         }
+        let is_stray = |records: &&Vec<Last>| !records.iter().any(|last| last.is_current);
+        newest.strays = keys.values().filter(is_stray).count();
         for (key, records) in keys.into_iter().filter(|(_, records)| records.len() > 1) {
             newest.partitions.insert(key, choose(source, records)?);
         }
@@ -87,15 +87,32 @@ impl Newest {
                 .is_some_and(|newest| *newest != record.partition)
     }
 
-    pub(super) fn warning(&self) -> Option<String> {
-        let count = self.partitions.len();
-        (count > 0).then(|| format!("keys in several partitions: {count}; each was copied only from the partition with its newest record"))
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let counts = [
+            (
+                self.partitions.len(),
+                "keys in several partitions",
+                "each was copied only from the partition with its newest record",
+            ),
+            (
+                self.strays,
+                "keys that are only outside their current partition",
+                "the copy has them, even if compaction has removed a later tombstone",
+            ),
+        ];
+        let found = counts.into_iter().filter(|(count, ..)| *count > 0);
+        found.map(|(count, what, result)| format!("{what}: {count}; {result}"))
     }
 
     fn key_of(&self, record: &Consumed) -> Option<[u64; 2]> {
         let key = record.content.key.as_ref()?;
         Some(self.hashers.each_ref().map(|hasher| hasher.hash_one(key)))
     }
+}
+
+pub(super) fn is_compacted(topic: &TopicDescription) -> bool {
+    let mut configs = topic.configs.iter();
+    configs.any(|config| config.name == "cleanup.policy" && config.value.contains("compact"))
 }
 
 /// Producers choose timestamps, so those count only if they agree with the key's current partition.
