@@ -137,7 +137,7 @@ kinds! {
          Carried("those that match `--topics` or lead to a copied queue"), LATE, ALL];
     Schemas "schemas" "Schemas with their ids, and subjects with their settings"
         [Carried("the next id skips 1,000"), STAYS, Reset("the import compares the ids"), Carried("the copy gets the subjects"), Carried("subjects that have a version, without ids and modes"),
-         Carried("with `--schemas`"), Carried("the next id skips 100,000"), Carried("this cluster's own keep their ids")];
+         Carried("with `--schemas`; the next id skips 100,000"), Carried("the next id skips 100,000"), Carried("this cluster's own keep their ids")];
     SchemaHistory "schema-history" "Deleted versions, version numbers, and whether a subject inherits a setting"
         [ALL, STAYS, NONE, Reset("versions count from 1"), NONE,
          Carried("permanently deleted versions stay as soft-deleted"), LATE, ALL];

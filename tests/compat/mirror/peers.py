@@ -13,6 +13,7 @@ from .sites import WithClients
 
 EVERYTHING = "--topics '.*' --groups '.*' --schemas --users --acls"
 SCHEMA_GAP = 100_000
+ADMIN_LOGIN = f'mechanism = "PLAIN", username = "token", password = "{ADMIN_TOKEN}"'
 
 
 class Peer(WithClients, Broker):
@@ -53,12 +54,12 @@ class Peer(WithClients, Broker):
         self._configure(1)
         self.restart()
 
-    def set_source(self, source, sasl=f'mechanism = "PLAIN", password = "{ADMIN_TOKEN}"'):
+    def set_source(self, source, sasl=ADMIN_LOGIN):
         self.source = source
         (self.folder / f"sources/{source.name}.toml").write_text(f"""\
 bootstrap = ["{source.address("kafka")}"]
 tidelog.bootstrap = ["{source.address("client")}"]
-sasl = {{ username = "token", {sasl} }}
+sasl = {{ {sasl} }}
 [registry]
 url = "http://{source.address("registry")}"
 username = "admin"

@@ -134,8 +134,9 @@ class Mirror:
     def pause(self):
         """Returns when every broker knows of the pause."""
         self.run("pause")
+        binary, _, _, *login = self.site.cli.command
         for address in self.site.listeners["client"].values():
-            run([self.site.binary, "-b", address, "mirror", "status"])
+            run([binary, *login, "-b", address, "mirror", "status"])
 
 
 def code_blocks(page, replacements):

@@ -23,7 +23,9 @@ def delete_mirrors(site):
 def fail_over_with_lag(primary, site, *flags, config=None, copied=10):
     """Returns a topic whose last 5 records never reached `site`."""
     topic = primary.rdkafka.create_topic(config=config)
-    primary.rdkafka.produce(topic, numbered(copied))
+    # A rejoin reads the whole batches with the last 16 shared records, so keep those small.
+    for records in filter(None, [numbered(copied)[:-16], numbered(copied)[-16:]]):
+        primary.rdkafka.produce(topic, records)
     mirror = site.mirror(primary, topic)
     mirror.wait_for_end(topic, copied)
     mirror.pause()
@@ -64,7 +66,7 @@ def test_a_failback_loses_nothing_and_transfers_only_new_records(primary, site, 
     assert f"mirror {back.name}" in primary.cli.error("produce", topic, stdin="refused\n")
     back.run("promote", topic)
     assert primary.records(topic) == acked
-    assert 0 < primary.metric("tidelog_mirror_fetched_bytes_total") - fetched < 5_000
+    assert 0 < primary.metric("tidelog_mirror_fetched_bytes_total") - fetched < 15_000
     with raises(KafkaError.POLICY_VIOLATION):
         site.rdkafka.produce(topic, numbered(1))
     assert primary.rdkafka.produce(topic, numbered(1))[0].offset() == GAP + 3_003
@@ -148,11 +150,8 @@ def test_a_rejoin_does_not_trim_the_only_copy_of_a_record(primary, site):
     topic = fail_over_with_lag(primary, site)
     site.rdkafka.produce(topic, numbered(1))
     assert site.cli.query("topic", "trim", topic, "--before", "end", "-y")[0]["deleted"] == 11
-    back = primary.add_source(site.source_file())
-    assert topic in str(back.run("rejoin", topic)["warnings"])
-    site.rdkafka.produce(topic, numbered(1))
-    back.wait_for_end(topic, GAP + 12)
-    assert primary.offsets(topic) == [*range(15), GAP + 11]
+    assert "never copied" in primary.add_source(site.source_file()).error("rejoin", topic)
+    assert primary.offsets(topic) == list(range(15))
 
 
 @pytest.mark.parametrize("command", ["topic trim {} --before end", "queue seek {} --to end"])

@@ -3,7 +3,7 @@
 import pytest
 from confluent_kafka import AcknowledgeType
 from confluent_kafka.admin import ConfigResource, NewPartitions
-from harness.processes import wait_until
+from harness.processes import run, wait_until
 from harness.rdkafka import result, unique
 from harness.records import numbered
 from test_share_groups import configure, settle, share_consumer, start_at_earliest
@@ -67,8 +67,30 @@ def receive(cluster, group, topic, count):
     return sorted((message.partition(), message.offset()) for message in messages)
 
 
+@pytest.fixture
+def from_start(kafka, installed, group, topic):
+    """Lists the records from the start offsets that Kafka's tool shows, up to the given ends.
+
+    Kafka stores a start offset only with the next ack, so those include some finished records.
+    """
+
+    def list_records(*ends):
+        tool = "org.apache.kafka.tools.consumer.group.ShareGroupCommand"
+        login = ["--command-config", kafka.admin.java(kafka.folder)]
+        command = [*installed.java("kafka4"), tool, "--bootstrap-server", kafka.bootstrap, *login]
+        rows = map(str.split, run([*command, "--group", group, "--describe"]).stdout.splitlines())
+        starts = {int(row[2]): row[3] for row in rows if row[:2] == [group, topic]}
+        return [
+            (partition, offset)
+            for partition, end in enumerate(ends)
+            for offset in range(int(starts.get(partition, "0").replace("-", "0")), end)
+        ]
+
+    return list_records
+
+
 @pytest.mark.parametrize("action", ["promote", "failover"])
-def test_a_group_receives_exactly_its_backlog(kafka, site, topic, group, action):
+def test_a_group_continues_at_its_start_offsets(kafka, site, topic, group, from_start, action):
     mirror = start_mirror(kafka, site, topic, "--groups", group)
     mirror.run("verify")
     kafka.rdkafka.produce(topic, numbered(2))
@@ -80,11 +102,13 @@ def test_a_group_receives_exactly_its_backlog(kafka, site, topic, group, action)
         wait_until(lambda: len(site.records(topic)) == 12, "the records")
         mirror.run("verify")
     mirror.run(action, "--all")
-    assert receive(site, group, topic, 4) == [(0, 7), (0, 8), (1, 1), (1, 2)]
+    expected = from_start(9, 3)
+    assert {(0, 7), (0, 8), (1, 1), (1, 2)} <= set(expected) and (0, 0) not in expected
+    assert receive(site, group, topic, len(expected)) == expected
 
 
 def test_a_partition_that_the_group_never_read_starts_where_its_config_says(
-    kafka, site, topic, group
+    kafka, site, topic, group, from_start
 ):
     start_at_earliest(kafka.rdkafka, group)
     result(kafka.rdkafka.admin.create_partitions([NewPartitions(topic, 3)]))
@@ -92,7 +116,9 @@ def test_a_partition_that_the_group_never_read_starts_where_its_config_says(
     for partition in (1, 2):
         kafka.rdkafka.produce(topic, numbered(1), partition)
     start_mirror(kafka, site, topic, "--groups", group).run("promote", "--all")
-    assert receive(site, group, topic, 2) == receive(kafka, group, topic, 2) == [(1, 0), (2, 0)]
+    expected = [*from_start(5), (1, 0), (2, 0)]
+    assert receive(site, group, topic, len(expected)) == expected
+    assert receive(kafka, group, topic, 2) == [(1, 0), (2, 0)]
 
 
 def test_a_groups_configs_are_followed(kafka, site, topic, group):
@@ -128,7 +154,9 @@ def test_a_group_that_is_not_selected_needs_consent(kafka, site, topic, group, f
     assert group in done.stderr
 
 
-def test_a_group_needs_consent_until_the_user_may_describe_it(kafka, site, topic, group):
+def test_a_group_needs_consent_until_the_user_may_describe_it(
+    kafka, site, topic, group, from_start
+):
     kafka.rdkafka.produce(topic, numbered(1))
     # The offsets must arrive even without DescribeConfigs on the group.
     grants = [
@@ -143,5 +171,6 @@ def test_a_group_needs_consent_until_the_user_may_describe_it(kafka, site, topic
     set_acls(kafka, grants)
     done = attempt(mirror, "promote", "--all")
     assert done.returncode == 0, done.stderr
-    assert receive(site, group, topic, 1) == [(0, 5)]
+    expected = from_start(6)
+    assert receive(site, group, topic, len(expected)) == expected
     assert any(group in line and "config" in line for line in done.stderr.splitlines())

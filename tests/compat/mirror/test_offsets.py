@@ -108,3 +108,29 @@ def test_complete_copies_rewind_no_group(east, west):
     wait_until(lambda: "--rewind-groups" not in preview(), "complete copies")
     west.fail_over("--rewind-groups")
     assert west.committed("job", "input") == 4
+
+
+@pytest.mark.parametrize("path", ["promote", "failover", "restore", "import"])
+def test_a_stopped_group_still_reads_an_added_partition_from_its_start(east, west, tmp_path, path):
+    (tmp_path / "store").mkdir()
+    if path == "restore":
+        for site in (east, west):
+            site.reconfigure(f'remote.url = "file://{tmp_path / "store"}"')
+        east.run("topic config input --set remote.storage.enable=true")
+    east.consume("input", "-g billing")
+    east.run("topic add-partitions input --total 2")
+    east.produce("input", "x", "-p 1")
+    if path == "restore":
+        east.run("remote flush")
+        cluster = east.query("cluster info")["cluster_id"]
+        east.kill()
+        west.run(f"cluster restore --cluster {cluster} --take-over")
+    elif path == "import":
+        backup = east.admin.run("topic export input --groups --to -").stdout
+        west.run("topic import -", stdin=backup)
+    else:
+        west.run("mirror create east --topics input --groups billing")
+        wait_until(lambda: west.names("topic") and len(west.consume("input")) == 6, "the records")
+        west.sync()
+        west.run(f"mirror {path} east --all")
+    assert west.consume("input", "-g billing --from end") == ["x"]

@@ -39,11 +39,11 @@ def test_verify_finds_a_record_that_reached_the_source_after_the_promotion(kafka
     mirror.run("promote", "--all")
     site.rdkafka.produce(topic, numbered(5, start=10))
     assert [(found["equal"], found["difference"]) for found in mirror.run("verify")] == [(10, None)]
-    kafka.rdkafka.produce(topic, numbered(1, start=10))
+    kafka.rdkafka.produce(topic, numbered(1, start=99))
     done = attempt(mirror, "verify")
     assert done.returncode == 1
     assert topic in done.stderr
-    assert "after" in done.stderr
+    assert "since the promotion" in done.stdout
 
 
 @pytest.fixture(scope="module")

@@ -191,3 +191,21 @@ def test_the_new_mirror_inherits_own_retention(east, west):
     east.sync()
     assert_stays(lambda: east.consume("ledger"), ["a", "b"])
     assert east.config("ledger", "retention.ms") == "-1"
+
+
+@pytest.mark.parametrize("first", ["mirror promote east orders", "mirror promote east --all"])
+def test_a_rejoin_in_two_steps_ends_with_all_settings(east, west, first):
+    east.run("topic create orders returns -p 1")
+    east.new_user("--produce orders", name="shop")
+    west.follow()
+    west.run(first)
+    assert "no schemas, users or ACLs" in east.stderr("mirror rejoin west orders")
+    west.promote()
+    west.run("user delete shop")
+    east.rejoin()
+    west.run("topic create later -p 1")
+    schema = west.register("later-value", "field")
+    east.promote()
+    assert "later" in east.names("topic")
+    assert "shop" not in east.names("user")
+    assert east.field(schema) == "field"

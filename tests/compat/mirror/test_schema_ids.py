@@ -51,11 +51,33 @@ def test_a_local_registration_leaves_the_next_ids_to_the_source(east, west):
     assert (west.field(local), west.field(remote)) == ("local", "remote")
 
 
-def test_a_promotion_continues_after_an_id_that_the_source_has_deleted(east, west):
+def test_a_promotion_skips_beyond_an_id_that_the_source_has_deleted(east, west):
     last = east.register("gone", "gone")
     east.run("schema delete gone", "schema delete gone --permanent")
     west.promote()
-    assert west.register(SUBJECT, "next") == last + 1
+    assert west.register(SUBJECT, "next") == last + SCHEMA_GAP + 1
+
+
+def test_both_sites_can_register_after_a_planned_promotion(east, west):
+    west.promote()
+    paid, refunded = east.register("left", "paid"), west.register(SUBJECT, "refunded")
+    east.rejoin()
+    east.promote()
+    assert (east.field(paid), east.field(refunded)) == ("paid", "refunded")
+
+
+def test_a_version_that_only_the_standby_has_is_named(west):
+    west.register(SUBJECT, "own")
+    assert f"version 2 of subject {SUBJECT} exists only here" in west.sync().stderr
+
+
+def test_the_settings_of_a_subject_without_versions_are_copied_and_reset(east, west):
+    east.run("schema config planned --compatibility full")
+    west.sync()
+    assert west.registry("/config/planned") == {"compatibilityLevel": "FULL"}
+    east.run("schema config planned --reset")
+    west.sync()
+    assert west.registry("/config/planned") is None
 
 
 def test_modes_and_levels_are_copied_and_reset(east, west):

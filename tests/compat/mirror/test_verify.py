@@ -97,3 +97,21 @@ def test_only_the_sources_records_after_a_promotion_are_a_difference(east, west)
 def test_an_unreachable_source_is_never_reported_as_equal(east, west):
     east.kill()
     west.error("mirror verify east --timeout 3s")
+
+
+@pytest.mark.parametrize("command", ["pause east", "failover east --all"])
+def test_the_lag_counts_records_that_the_mirror_has_never_seen(east, west, command):
+    west.run(f"mirror {command}")
+    east.produce("orders", "defg")
+    (verified,) = west.query("mirror verify east orders")
+    assert (verified["equal"], verified["lag_records"]) == (3, 4)
+
+
+def test_a_partition_that_was_added_after_a_promotion_differs_only_at_the_source(east, west):
+    west.promote()
+    west.run("topic add-partitions orders --total 2")
+    west.produce("orders", "d", "-p 1")
+    west.run("mirror verify east")
+    east.run("topic mode orders --writable", "topic add-partitions orders --total 3")
+    east.produce("orders", "x", "-p 2")
+    assert "orders/2" in west.differences()

@@ -58,7 +58,7 @@ class Separation:
             self._check_site_configs(topic)
         trimmed = mirror.trimmed_copies()
         for name in trimmed:
-            if not is_named(name, differences):
+            if not is_named(name, f"{warnings} {differences}"):
                 experiment.report("records", "trimmed only here, but not named", name)
         for name in self._rejoined_topics:
             if name in trimmed or not self._can_stay(name, results.get(name), name in before):

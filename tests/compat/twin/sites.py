@@ -4,7 +4,7 @@ import time
 
 import grpc
 import requests
-from harness.processes import TIMEOUT_S
+from harness.processes import TIMEOUT_S, wait_until
 from routes.brokers import ADMIN_TOKEN, Broker
 
 FILES = ("admin", "group", "key", "log", "metadata", "mirror", "queue", "remote", "security")
@@ -58,7 +58,13 @@ class Site(Broker):
         with requests.Session() as session:
             session.trust_env = False
             url = f"http://{self.address('registry')}{path}"
-            response = session.request(method, url, json=body, auth=login, timeout=TIMEOUT_S)
+
+            def send():
+                sent = session.request(method, url, json=body, auth=login, timeout=TIMEOUT_S)
+                # All histories share one address, and so one limit on password logins.
+                return "retry later" not in sent.text and [sent]
+
+            (response,) = wait_until(send, "a turn to log in")
         return response.json() if response.ok else response.json()["error_code"]
 
     def set_defaults(self, configs):

@@ -132,6 +132,8 @@ def inspect(tenant, _rng, role):
     # Versions imply the index, which is listed only if it is set.
     if effective.get("key.versions") == "true":
         effective.setdefault("key.index", "true")
+    # So is the window. A mirror follows its reset by setting the default.
+    effective.setdefault("dedup.window.ms", "600000")
     tenant.observe("topic-configs/effective", "effective", portable_configs(effective))
     inherited = (entry for entry in topic.configs if entry.source != SOURCE_TOPIC)
     tenant.observe("defaults", "inherited", {entry.name: entry.value for entry in inherited})

@@ -139,10 +139,8 @@ fn a_mirror_that_is_created_again_keeps_its_copies_but_no_consent() {
 }
 
 #[test]
-fn only_a_planned_promotion_continues_with_the_schema_ids_of_the_source() {
-    for (promotion, next_id) in
-        [(None, 100_008), (Some(promote(100)), 100_008), (Some(promote(0)), 8)]
-    {
+fn a_standby_leaves_the_next_schema_ids_to_its_source_before_and_after_any_promotion() {
+    for promotion in [None, Some(promote(100)), Some(promote(0))] {
         let mut cluster = Cluster::at(FeatureLevel::FAILOVERS);
         let mut settings = MirrorSettings::default();
         settings.copies_schemas = true;
@@ -161,7 +159,7 @@ fn only_a_planned_promotion_continues_with_the_schema_ids_of_the_source() {
             version: None,
         };
         cluster.apply(&Command::ChangeSchemas { change }).unwrap();
-        assert_eq!(cluster.0.schemas().id_of(1), Some(SchemaId(next_id)));
+        assert_eq!(cluster.0.schemas().id_of(1), Some(SchemaId(100_008)));
     }
 }
 

@@ -296,7 +296,7 @@ impl Mirror {
             compare: true,
             ..Default::default()
         };
-        request!(self.cluster, REMOTE, promote_mirror, request).map(StateComparison::from_proto)
+        StateComparison::from_proto(request!(self.cluster, REMOTE, promote_mirror, request)?)
     }
 
     async fn compare(

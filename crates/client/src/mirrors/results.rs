@@ -83,17 +83,15 @@ pub struct StateComparison {
     pub compared: Vec<String>,
     /// What differs, and what is left out on purpose.
     pub left_out: Vec<Omission>,
+    /// The topics, sorted by name. Their lags are from the source's current ends.
+    pub topics: Vec<MirrorTopic>,
 }
 
 impl StateComparison {
-    pub(super) fn from_proto(wire: v1::PromoteMirrorResponse) -> Self {
-        let left_out = wire
-            .left_out
-            .into_iter()
-            .filter(|_| !wire.compared.is_empty())
-            .map(Omission::from_proto)
-            .collect();
-        Self { compared: wire.compared, left_out }
+    pub(super) fn from_proto(mut wire: v1::PromoteMirrorResponse) -> Result<Self, Error> {
+        let compared = std::mem::take(&mut wire.compared);
+        let Promotion { left_out, topics, .. } = Promotion::from_proto(wire)?;
+        Ok(Self { compared, left_out, topics })
     }
 }
 

@@ -116,7 +116,7 @@ impl Registry<'_> {
 }
 
 /// The topic whose ACLs govern a subject.
-fn resource(subject: &str) -> Resource<'_> {
+pub(crate) fn resource(subject: &str) -> Resource<'_> {
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
     Resource::Topic(topic.filter(|topic| !topic.is_empty()).unwrap_or(subject))
 }

@@ -183,7 +183,7 @@ impl Registry<'_> {
         let schema = self.parse(&tables, schema).await?.stored;
         let conflict = match existing {
             _ if tables.schema(id).is_some_and(|stored| stored.guid != schema.guid) => {
-                format!("its id {id} names another schema here")
+                format!("its id {id} names another schema here, so its records would be misread")
             }
             Some(existing) if existing.id == id => return Ok(Outcome::Done(())),
             Some(existing) => format!("it has the id {} here, and {id} at the source", existing.id),

@@ -12121,6 +12121,9 @@ pub struct ExportToMirrorResponse {
     /// The groups, queues, exchanges and schemas that the mirror `ledger_of` has copied.
     #[prost(bytes = "bytes", tag = "8")]
     pub ledger: ::prost::bytes::Bytes,
+    /// The subjects that have settings but no version. The registry's API does not list them.
+    #[prost(string, repeated, tag = "9")]
+    pub unversioned_subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// ExportedQueue names a queue for QueueBackupService.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -126,6 +126,9 @@ pub(super) async fn delete(
         };
         confirm(globals, &format!("this deletes mirror {}, {effect}", args.name))?;
         topics = args.open(client).delete().await?;
+        if topics.is_empty() {
+            warn(globals.color(), "the mirror's source can no longer rejoin this cluster");
+        }
     }
     report(globals, "mirror.delete", "deleted", args, &topics)
 }

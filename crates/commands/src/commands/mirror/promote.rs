@@ -118,7 +118,7 @@ pub(super) async fn fail_over(
 fn loss(promotion: &Promotion) -> String {
     let topics = plural(promotion.topics.len() as u64, "topic");
     let lag = plural(promotion.topics.iter().map(|topic| topic.lag_records).sum(), "record");
-    format!("{topics} with a lag of {lag} at the last contact, and without any later records")
+    format!("{topics} with a last known lag of {lag}, and without any later records")
 }
 
 impl<'a> Report<'a> {

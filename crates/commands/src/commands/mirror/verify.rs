@@ -1,6 +1,7 @@
 //! `tidelog mirror verify`: compares the mirror's state, and then the records that were copied by that time.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -32,6 +33,7 @@ struct Verified {
     equal: u64,
     one_sided: u64,
     uncompared: u64,
+    lag_records: u64,
     difference: Option<String>,
 }
 
@@ -43,7 +45,7 @@ pub(super) async fn run(
     let mirror = client.mirror(&args.name);
     let state =
         retry("the mirror's state", async || mirror.verify_state(&args.topics).await).await?;
-    let partitions = partitions(&mirror, args).await?;
+    let partitions = partitions(&state);
     let total = partitions
         .iter()
         .filter_map(|(_, status)| copied(status))
@@ -79,27 +81,12 @@ pub(super) async fn run(
         let label = if omission.is_difference { "differs" } else { "left out" };
         warn(globals.color(), &format!("{label}: {}{consent}", omission.description));
     }
-    let mut different = Vec::from_iter(
-        state
-            .left_out
-            .iter()
-            .filter(|omission| omission.is_difference)
-            .map(|omission| omission.kind.clone()),
-    );
-    different.sort();
-    different.dedup();
-    let count = results.iter().filter(|result| result.difference.is_some()).count() as u64;
-    different.extend((count > 0).then(|| plural(count, "partition")));
-    if different.is_empty() {
-        let lag = partitions.iter().map(|(_, status)| status.lag_records).sum();
-        page = page.sentence(coverage(&state)).verdict(true, verdict(&results, lag));
+    let different = differences(&state, &results);
+    if different.is_none() {
+        page = page.sentence(coverage(&state)).verdict(true, verdict(&results));
     }
     globals.output().items("mirror.verify", &results, |_| page)?;
-    if different.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::new(format!("the clusters differ in {}", different.join(", "))))
-    }
+    different.map_or(Ok(()), |what| Err(Failure::new(format!("the clusters differ in {what}"))))
 }
 
 fn coverage(state: &StateComparison) -> String {
@@ -109,13 +96,13 @@ fn coverage(state: &StateComparison) -> String {
     format!("compared: {}", state.compared.join(", "))
 }
 
-fn verdict(results: &[Verified], lag: u64) -> String {
+fn verdict(results: &[Verified]) -> String {
     let sum = |count: fn(&Verified) -> u64| results.iter().map(count).sum();
     let equal = plural(sum(|result| result.equal), "record");
     let others = [
         (sum(|result| result.one_sided), "in one cluster only, after compaction or a failover"),
         (sum(|result| result.uncompared), "not compared, after retention or a trim"),
-        (lag, "not copied"),
+        (sum(|result| result.lag_records), "not copied"),
     ];
     let others = String::from_iter(
         others
@@ -130,23 +117,37 @@ fn verdict(results: &[Verified], lag: u64) -> String {
     }
 }
 
-async fn partitions(
-    mirror: &Mirror,
-    args: &VerifyArgs,
-) -> Result<Vec<(TopicPartition, MirrorPartition)>, Failure> {
-    let mut partitions = Vec::new();
-    for topic in mirror
-        .status()
-        .await?
-        .topics
-        .into_iter()
-        .filter(|topic| args.topics.is_empty() || args.topics.contains(&topic.name))
-    {
-        partitions.extend(topic.partitions.into_iter().map(|status| {
+fn partitions(state: &StateComparison) -> Vec<(TopicPartition, &MirrorPartition)> {
+    let of_topics = state.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|status| {
             (TopicPartition { topic: topic.name.clone(), partition: status.partition }, status)
-        }));
+        })
+    });
+    of_topics.collect()
+}
+
+/// Names what differs, or returns `None`.
+fn differences(state: &StateComparison, results: &[Verified]) -> Option<String> {
+    let omissions = state.left_out.iter().filter(|omission| omission.is_difference);
+    let kinds = BTreeSet::from_iter(omissions.map(|omission| match omission.kind.as_str() {
+        // This kind includes whole topics.
+        "partitions" => "topics",
+        kind => kind,
+    }));
+    let mut different = Vec::from_iter(kinds.into_iter().map(str::to_owned));
+    let mut unequal = results.iter().filter(|result| result.difference.is_some());
+    if let Some(Verified { topic, partition, .. }) = unequal.next() {
+        different.push(match unequal.count() as u64 {
+            0 => format!("the records of {topic}/{partition}"),
+            others => {
+                format!(
+                    "the records of {topic}/{partition} and {}",
+                    plural(others, "other partition")
+                )
+            }
+        });
     }
-    Ok(partitions)
+    (!different.is_empty()).then(|| different.join(", "))
 }
 
 async fn compare(
@@ -158,6 +159,7 @@ async fn compare(
     let mut result = Verified {
         topic: partition.topic.to_string(),
         partition: partition.partition.0,
+        lag_records: status.lag_records,
         ..Verified::default()
     };
     let mut range =

@@ -1,14 +1,13 @@
 //! `PromoteMirror` after the loss of the source: promotes what has arrived, in one metadata command.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidelog_proto::v1::commit_offsets_result::Result as Committed;
-use tidelog_proto::v1::{self, MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
-use tidelog_state::metadata::MirrorChange;
-use tidelog_types::FeatureLevel;
+use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
+use tidelog_state::metadata::{Machine, MirrorChange};
+use tidelog_types::{FeatureLevel, TopicId};
 use tracing::warn;
 
+use super::gap_crossing::move_groups;
 use super::{names, select};
 use crate::cluster::{Cluster, rejected};
 use crate::mirror::link::{self, find};
@@ -38,10 +37,11 @@ pub(super) async fn fail_over(
     let mirror = find(&machine, name)?;
     let topics = status::survey(core, cluster, "", &ids).await.topics;
     let mut warnings = Vec::from_iter(topics.iter().flat_map(losses));
-    if mirror.settings.copies_schemas && !ledger::is_replicated(cluster) {
-        warnings.push("the failover skips no schema ids before `tidelog cluster finalize-upgrade`, so a new schema can get an id that the source has used".to_owned());
-    }
+    warnings.extend(unrewound_queues(&machine, &ids, &topics));
     if request.validate_only {
+        if !ids.is_empty() && ids.iter().all(|id| machine.mirrors().copying(*id).is_none()) {
+            warnings.push("these topics are already promoted, and skip no further offsets".into());
+        }
         warnings.extend(
             rewind_groups(core, cluster, request, &topics)
                 .await
@@ -96,6 +96,15 @@ fn losses(topic: &MirrorTopic) -> impl Iterator<Item = String> {
     stopped.into_iter().chain(lost)
 }
 
+/// A warning if a queue may have finished records whose output has not arrived.
+fn unrewound_queues(machine: &Machine, ids: &[TopicId], topics: &[MirrorTopic]) -> Option<String> {
+    let lagging = &topics.iter().find(|topic| topic.lag_records > 0)?.name;
+    let queue = &ids.iter().find_map(|id| machine.queues().on_topic(*id).next())?.name;
+    Some(format!(
+        "queues such as {queue} are not rewound, although their workers' output to topics such as {lagging} may be missing: repeat such work with `tidelog queue seek`"
+    ))
+}
+
 /// Rewinds the groups if the request asks for that, and returns a line for each that is ahead of the copies.
 async fn rewind_groups(
     core: &Arc<Core>,
@@ -121,48 +130,4 @@ async fn rewind_groups(
         ),
     };
     Ok(ahead.into_iter().map(line).collect())
-}
-
-/// Moves the groups that have read the whole copy across the gap. They would read the same records
-/// without this, but Kafka's tools would count the gap as lag.
-async fn move_groups(core: &Arc<Core>, topics: &[MirrorTopic]) -> Result<(), Error> {
-    let topics = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.name, topic)));
-    let moved = |offset: v1::GroupOffset| {
-        let partition = topics.get(&offset.topic)?.partitions.get(offset.partition as usize)?;
-        let gap = partition.handover.filter(|gap| gap.start < gap.end && partition.revision > 0)?;
-        let committed = offset
-            .committed
-            .filter(|at| (gap.start.min(partition.records_end)..gap.end).contains(&at.offset))?;
-        Some(v1::OffsetCommit {
-            topic: offset.topic,
-            partition: offset.partition,
-            offset: gap.end,
-            metadata: committed.metadata,
-            ..Default::default()
-        })
-    };
-    let session = core.own_session();
-    for v1::GroupListing { group_id, members, .. } in
-        session.list_groups(v1::ListGroupsRequest {}).await?.groups
-    {
-        let request =
-            v1::FetchOffsetsRequest { group_id: group_id.clone(), partitions: Vec::new() };
-        let offsets =
-            if members == 0 { session.fetch_offsets(request).await?.offsets } else { Vec::new() };
-        for offsets in
-            Vec::from_iter(offsets.into_iter().filter_map(moved)).chunks(limits::GROUP_OFFSETS_MAX)
-        {
-            let request = v1::CommitOffsetsRequest {
-                group_id: group_id.clone(),
-                offsets: offsets.to_vec(),
-                ..Default::default()
-            };
-            for result in session.commit_offsets(request).await?.results {
-                if let Some(Committed::Error(error)) = result.result {
-                    return Err(error);
-                }
-            }
-        }
-    }
-    Ok(())
 }

@@ -9,7 +9,7 @@ use tidelog_types::{AUDIT_TOPIC, TopicId};
 
 use super::settings_from_proto;
 use crate::Error;
-use crate::mirror::link::Link;
+use crate::mirror::link::{Link, find};
 use crate::mirror::source::{Layout, failed};
 use crate::mirror::status::{PROMOTED, PROMOTING, READ_ONLY};
 use crate::mirror::sync::pattern;
@@ -21,7 +21,7 @@ pub(super) struct Pairing<'a> {
     pub(super) mirrors: Vec<&'a v1::Mirror>,
     /// The local topics to rejoin, each with its promoted copy. `None` if another topic has its name there.
     pub(super) topics: BTreeMap<TopicId, Option<&'a MirrorTopic>>,
-    /// Why each other topic stays as it is.
+    /// What else stays as it is, and why.
     pub(super) left_behind: Vec<String>,
 }
 
@@ -100,10 +100,11 @@ impl<'a> Pairing<'a> {
         pairing.check(link, request).map(|()| pairing)
     }
 
-    /// A new mirror copies what the promoted cluster has copied. It leaves out schemas, users and ACLs while that
-    /// cluster still copies them from here, or a deletion could be undone.
+    /// The settings with which this cluster follows. Once it follows everything, they are those of the mirror
+    /// that copied it. Before that, a new mirror leaves out schemas, users and ACLs: the promoted cluster may
+    /// still copy them from here, and could undo a deletion.
     pub(super) fn settings(
-        &self,
+        &mut self,
         link: &Link,
         request: &RejoinMirrorRequest,
     ) -> Result<MirrorSettings, Error> {
@@ -114,18 +115,22 @@ impl<'a> Pairing<'a> {
         );
         let has_topic =
             |mirror: &&&v1::Mirror| mirror.topics.iter().any(|copy| names.contains(&&*copy.name));
-        if let Some(theirs) = self.mirrors.iter().find(has_topic).or(self.mirrors.first()) {
-            let mut wire = theirs.settings.clone().unwrap_or_default();
+        if let Some(mirror) = self.mirrors.iter().find(has_topic).or(self.mirrors.first()) {
+            let theirs = settings_from_proto(mirror.settings.clone().unwrap_or_default());
             // The standby's retention was chosen for the standby.
-            let has_own_retention = settings.has_own_retention || wire.own_retention;
-            if theirs.state != "finished" || !request.topics.is_empty() {
-                wire = v1::MirrorSettings { groups: wire.groups, ..Default::default() };
-            }
+            settings.has_own_retention |= theirs.has_own_retention;
             if settings.topics.is_empty() {
-                settings = settings_from_proto(wire);
-                settings.source_cluster.clone_from(&link.settings.source_cluster);
+                settings.groups.clone_from(&theirs.groups);
             }
-            settings.has_own_retention = has_own_retention;
+            if mirror.state == "finished" && request.topics.is_empty() {
+                let is_running = find(&machine, &link.name).is_ok_and(|own| !own.is_finished);
+                inherit(&mut settings, theirs, is_running);
+            } else if settings.topics.is_empty() {
+                self.left_behind.push(format!(
+                    "mirror {0} copies only these topics, and no schemas, users or ACLs: run `tidelog mirror rejoin {0} --all` once the source has promoted all topics",
+                    link.name
+                ));
+            }
         }
         let pattern = pattern("topics", &settings.topics)?;
         let mut alternatives = Vec::from_iter(
@@ -163,7 +168,25 @@ impl<'a> Pairing<'a> {
         let reasons =
             String::from_iter(self.left_behind.iter().map(|reason| format!("; {reason}")));
         Err(failed(format!(
-            "no mirror of the source has a promoted, writable copy of {what}{reasons}"
+            "no mirror of the source has a promoted, writable copy of {what}{reasons}; run this on the cluster that the clients have left, and if the other one has deleted its mirror, export what you need from the topics here, delete them, and create a mirror"
         )))
     }
+}
+
+/// Makes a mirror copy all that `theirs` did. A running one also keeps what it copies now.
+fn inherit(own: &mut MirrorSettings, theirs: MirrorSettings, is_running: bool) {
+    for (own, theirs) in [(&mut own.topics, theirs.topics), (&mut own.groups, theirs.groups)] {
+        let is_included = *own == theirs
+            || theirs.is_empty()
+            || own.starts_with(&format!("{theirs}|"))
+            || own.ends_with(&format!("|{theirs}"));
+        if !is_running || own.is_empty() {
+            *own = theirs;
+        } else if !is_included {
+            *own = format!("{theirs}|{own}");
+        }
+    }
+    own.copies_schemas |= theirs.copies_schemas;
+    own.copies_users |= theirs.copies_users;
+    own.copies_acls |= theirs.copies_acls;
 }

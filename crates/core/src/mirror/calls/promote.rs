@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::failover::fail_over;
+use super::readiness::compare;
 use super::{audit, begin, check_consent, names, select};
 use crate::cluster::Cluster;
 use crate::cluster::route::{Policy, Repeat, is_temporary};
@@ -82,18 +83,15 @@ async fn on_controller(
     if !request.validate_only {
         omissions::accept(core, cluster, name, &request.accept).await?;
     }
-    let mut found = None;
     let mut response = match request.failover_gap {
-        _ if request.compare => {
-            found = compare(core, cluster, name).boxed().await?;
-            let compared = found.iter().flat_map(|_| omissions::copied_kinds(&settings)).collect();
-            PromoteMirrorResponse { compared, ..Default::default() }
-        }
+        _ if request.compare => return compare(core, cluster, request).boxed().await,
         Some(gap) => fail_over(core, cluster, request, gap).boxed().await?,
         None => promote_planned(core, cluster, request).boxed().await?,
     };
-    let found = found.unwrap_or_else(|| Omission::all(&ledger::read(core, cluster, name)));
-    let left_out = found
+    if settings.copies_schemas && !ledger::is_replicated(cluster) {
+        response.warnings.push("no schema ids are skipped before `tidelog cluster finalize-upgrade`, so a new schema can get an id that the source also uses".to_owned());
+    }
+    let left_out = Omission::all(&ledger::read(core, cluster, name))
         .into_iter()
         .filter(|omission| omission.concerns(&request.topics))
         .chain(Omission::of_settings(&settings));
@@ -104,25 +102,6 @@ async fn on_controller(
     // A client of an earlier release shows only the warnings.
     response.warnings.extend(response.left_out.iter().map(|omission| omission.description.clone()));
     Ok(response)
-}
-
-/// Returns `None` for a finished mirror, whose cluster has gone its own way.
-async fn compare(
-    core: &Arc<Core>,
-    cluster: &Cluster,
-    name: &str,
-) -> Result<Option<Vec<Omission>>, Error> {
-    let pass = match find(&cluster.machine(), name)? {
-        mirror if mirror.is_finished => return Ok(None),
-        mirror if mirror.is_paused => Pass::Compare,
-        _ => Pass::Fresh,
-    };
-    let job = Job::of(core, name);
-    let definitions = job.copy_definitions(core, name, pass).await?;
-    // The progress of a new topic needs its leaders.
-    let copies = cluster.machine().mirrors().unpromoted(name);
-    status::settle(core, cluster, &copies).await;
-    Ok(Some([definitions, job.copy_progress(core, name, pass).await?].concat()))
 }
 
 /// A warning for topics whose producers were fenced at the source too early.

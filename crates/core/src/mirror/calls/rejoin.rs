@@ -52,7 +52,7 @@ pub(crate) async fn rejoin(
         link.export(Default::default()).await?;
         let mirrors =
             link.source.native()?.call(&v1::DescribeMirrorsRequest::default()).await?.mirrors;
-        let pairing = Pairing::find(&link, &layout, &mirrors, &request)?;
+        let mut pairing = Pairing::find(&link, &layout, &mirrors, &request)?;
         let settings = pairing.settings(&link, &request)?;
         check_settings(session, &settings)?;
         follow(&link, &layout, pairing, settings, request.validate_only).boxed().await

@@ -92,6 +92,11 @@ pub(crate) async fn export(
         .filter(|queue| queue.owns_topic && (queue.owner.is_some() || queue.settings.auto_delete))
         .filter_map(|queue| Some(machine.topic(queue.topic)?.name.to_string()))
         .filter(|topic| session.may_describe(Resource::Topic(topic)));
+    let unversioned_subjects = machine
+        .schemas()
+        .subjects_after("")
+        .filter_map(|(name, subject)| subject.versions.is_empty().then_some(name))
+        .filter(|name| session.may_describe(crate::schemas::resource(name)));
     Ok(v1::ExportToMirrorResponse {
         temporary_topics: temporary_topics.collect(),
         cluster_id: cluster.id.clone(),
@@ -106,6 +111,7 @@ pub(crate) async fn export(
         } else {
             String::new()
         },
+        unversioned_subjects: unversioned_subjects.map(str::to_owned).collect(),
         last_schema_id: machine.schemas().last_id(),
         ledger: machine.ledger(&request.ledger_of).copies().encode().into(),
         copied: match request.copied_by.as_str() {

@@ -77,6 +77,15 @@ async fn on_leader(
     if let Some(reason) = layout.why_gone(&request.topic, source_id) {
         return Ok(VerifyMirrorResponse { difference: reason.to_owned(), ..Default::default() });
     }
+    let source_partitions =
+        layout.topics.get(&request.topic).map_or(0, |topic| topic.partitions.len());
+    if !link.copies(group.topic) && (1..=request.partition as usize).contains(&source_partitions) {
+        // This cluster has added the partition since the promotion.
+        return Ok(VerifyMirrorResponse {
+            next_offset: wanted.end.to_wire(),
+            ..Default::default()
+        });
+    }
     let mut comparison = Comparison::new(&link, &layout, &partition, source_id, request)?;
     let from = wanted.start.max(progress.log_start);
     let end = wanted.end.min(progress.high_watermark);

@@ -83,10 +83,14 @@ async fn confirm(core: &Arc<Core>, name: &str, ends: Ends) -> Result<(), Error> 
             POLICY.contains(&name.as_str())
                 && local.iter().any(|config| config.spec.name() == name && config.value() != *value)
         };
-        // If the source hides its configs, the local ones are the operator's choice.
-        if matches!(result.error_code, code::NONE | code::TOPIC_AUTHORIZATION_FAILED)
-            && !differences.iter().any(differs)
-        {
+        let is_confirmed = match result.error_code {
+            code::NONE => !differences.iter().any(differs),
+            // The source may have stopped compacting since it hid its configs. Own retention is the
+            // operator's choice.
+            code::TOPIC_AUTHORIZATION_FAILED => policy.is_none(),
+            _ => false,
+        };
+        if is_confirmed {
             link.cluster
                 .cleanable
                 .locked()

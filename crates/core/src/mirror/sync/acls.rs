@@ -114,7 +114,14 @@ pub(super) fn spare_promoted(
         scope.note(format_args!(
             "the source's new denial {fence} applies here only to the topics that are not promoted"
         ));
-        wanted.retain(|acl| held.contains(acl) || !restricts(&fence, acl));
+        // A denial has no exceptions. So replace the grants that it restricts by one for each known topic.
+        for grant in Vec::from_iter(wanted.iter().filter(|acl| restricts(&fence, acl)).cloned()) {
+            wanted.remove(&grant);
+            wanted.extend(narrow(&grant, &copies));
+            if held.contains(&grant) {
+                wanted.extend(narrow(&grant, &promoted));
+            }
+        }
         wanted.extend(narrow(&fence, &copies));
     }
     let mut kept = Vec::from_iter(removed.iter().flat_map(|acl| narrow(acl, &promoted)));

@@ -65,7 +65,8 @@ pub(super) async fn run(core: Arc<Core>, cluster: Arc<Cluster>, name: String) {
         (
             Arc::clone(machine.mirrors()),
             machine.feature_level(),
-            machine.ledger(&name).section(Section::Accepted).count(),
+            [Section::Accepted, Section::Rejoined]
+                .map(|section| machine.ledger(&name).section(section).count()),
         )
     };
     let definitions = async {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::FutureExt;
 use tidelog_state::metadata::{
     Command, MirrorChange, SCHEMAS_BYTES_MAX, SchemaChange, Section, Setting, StoredSchema,
-    SubjectVersion,
+    Subject, SubjectSettings, SubjectVersion,
 };
 use tidelog_types::inventory::Kind;
 use tidelog_types::schema::SchemaId;
@@ -20,6 +20,9 @@ use crate::mirror::ledger;
 use crate::mirror::link::{Link, propose};
 use crate::mirror::source::Registry;
 use crate::security::audit::changes::Change;
+
+/// What precedes a subject in the ledger if its settings were copied.
+const SETTINGS_PREFIX: &str = "settings ";
 
 /// The versions that are known to be the same in both registries, by subject.
 pub(super) type Memory = BTreeMap<String, Versions>;
@@ -34,10 +37,13 @@ struct Key<'a> {
 
 pub(super) async fn copy(run: &Run<'_>, verified: &mut Memory) -> Result<(), Error> {
     let link = run.link;
+    let mut unversioned = Vec::new();
     if !link.settings.copies_schemas {
         return Ok(());
     } else if link.is_native() {
-        reserve_ids(run, link.export(Default::default()).await?.last_schema_id).await?;
+        let exported = link.export(Default::default()).await?;
+        reserve_ids(run, exported.last_schema_id).await?;
+        unversioned = exported.unversioned_subjects;
     }
     let mut registry = Registry::of(&link.core, &link.source).await?;
     let source = read(run, &mut registry, std::mem::take(verified)).await?;
@@ -62,15 +68,47 @@ pub(super) async fn copy(run: &Run<'_>, verified: &mut Memory) -> Result<(), Err
         }
     }
     let stale = ledger::removed(&run.ledger, Section::SchemaVersions, |key| {
-        Key::decode(key).and_then(|key| key.find(link)).is_none()
+        !key.starts_with(SETTINGS_PREFIX)
+            && Key::decode(key).and_then(|key| key.find(link)).is_none()
     });
     run.record(Section::SchemaVersions, [ledger::added(copied), stale].concat()).await?;
     follow_deletions(run, &versions).await;
-    copy_settings(run, &mut registry, None).await?;
-    for subject in source.keys() {
-        copy_settings(run, &mut registry, Some(subject)).await?;
+    note_own_versions(run, &source);
+    copy_all_settings(run, &mut registry, source.into_keys().chain(unversioned).collect()).await
+}
+
+/// Reports the versions that were added here to a subject of the source.
+fn note_own_versions(run: &Run<'_>, source: &Memory) {
+    let machine = run.link.cluster.machine();
+    for (subject, theirs) in source {
+        let live = machine.schemas().subject(subject).into_iter().flat_map(Subject::live);
+        for (number, id) in live.filter(|(number, _)| !theirs.contains_key(number)) {
+            let key = Key { id, subject, number };
+            if !run.ledger.has(Section::SchemaVersions, &key.encode()) {
+                run.about(Kind::Schemas).note(format_args!("{key} exists only here"));
+            }
+        }
     }
-    Ok(())
+}
+
+/// Copies the defaults, and the settings of `subjects` and of those whose settings were copied before.
+async fn copy_all_settings(
+    run: &Run<'_>,
+    registry: &mut Registry,
+    mut subjects: BTreeSet<String>,
+) -> Result<(), Error> {
+    let keys = run.ledger.section(Section::SchemaVersions);
+    subjects
+        .extend(keys.filter_map(|(key, _)| Some(key.strip_prefix(SETTINGS_PREFIX)?.to_owned())));
+    copy_settings(run, registry, None).await?;
+    let mut entries = Vec::new();
+    for subject in subjects {
+        copy_settings(run, registry, Some(&subject)).await?;
+        let settings = run.link.cluster.machine().schemas().settings(Some(&subject));
+        let is_set = settings != SubjectSettings::default();
+        entries.push((format!("{SETTINGS_PREFIX}{subject}"), is_set.then(String::new)));
+    }
+    run.record(Section::SchemaVersions, entries).await
 }
 
 async fn read(

@@ -82,9 +82,10 @@ pub(in crate::mirror) fn describe(change: &SecurityChange) -> (Kind, String) {
         | SecurityChange::DeleteUser(name)
         | SecurityChange::SetVerifier(name, _)
         | SecurityChange::DeleteVerifier(name, _) => (Kind::Users, format!("user {name}")),
-        SecurityChange::AddToken(Token { id, .. }) | SecurityChange::DeleteToken(id) => {
-            (Kind::Tokens, format!("token {id:016x}"))
+        SecurityChange::AddToken(Token { id, user, .. }) => {
+            (Kind::Tokens, format!("token {id:016x} of user {user}"))
         }
+        SecurityChange::DeleteToken(id) => (Kind::Tokens, format!("token {id:016x}")),
         SecurityChange::AddAcl(acl) | SecurityChange::DeleteAcl(acl) => {
             (Kind::Acls, format!("the ACL {acl}"))
         }

@@ -95,7 +95,7 @@ pub(in crate::mirror) async fn plan(run: &Run<'_>, layout: &Layout) -> Result<Ve
             // The same broker has just listed the topic, so it was deleted since.
             code::UNKNOWN_TOPIC_OR_PARTITION => continue,
             code::TOPIC_AUTHORIZATION_FAILED => {
-                scope.note(format_args!("the configs of topic {name} are not copied, because the source denies DescribeConfigs: set its retention and compaction here"));
+                scope.note(format_args!("the configs of topic {name} are not copied, because the source denies DescribeConfigs: set its retention and compaction here, which takes effect with the promotion"));
                 if topic.local.is_none() {
                     topic.configs =
                         KEEP_ALL.map(|(key, value)| (key.to_owned(), value.to_owned())).into();

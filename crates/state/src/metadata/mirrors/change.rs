@@ -173,9 +173,8 @@ impl Machine {
             MirrorChange::Promote { topics, gap } => {
                 self.promote(&mut tables, name, topics, *gap, now)?;
                 self.restart_vouching(now);
-                if *gap > 0 {
-                    self.avoid_source_schema_ids();
-                }
+                // Even after a planned promotion, the source's registry still takes new schemas.
+                self.avoid_source_schema_ids();
             }
             MirrorChange::CopySecurity(changes) => {
                 let mirror = tables.running(name)?;

@@ -40,7 +40,8 @@ pub enum Section {
     Exchanges,
     /// The share groups whose configs were copied.
     ShareGroups,
-    /// The copied versions of subjects, as `VERSION ID SUBJECT`.
+    /// The copied versions of subjects, as `VERSION ID SUBJECT`, and their copied settings, as
+    /// `settings SUBJECT`.
     SchemaVersions,
     /// What was not copied, as `STEP DESCRIPTION`, with the details as JSON.
     LeftOut,
