@@ -212,7 +212,10 @@ def test_a_copy_allows_nothing_that_kafka_denies_without_consent(kafka, site, se
     promoted = allowed(site)
     assert promoted - limits[1] == set()
 
-    # Consent releases the withheld grants. Only a denial that matches more here may still apply.
+    # The pass after a consent releases the withheld grants, and none follows a failover.
+    if action == "failover" and rest:
+        return
+    # Only a denial that matches more here may still apply.
     denials = (rule for rule in odd if rule.permission == "deny" and rule.host not in SUBNETS)
     assert expected_here(kafka, ordinary | set(map(as_in_tidelog, denials))) - promoted == set()
 

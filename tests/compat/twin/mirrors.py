@@ -82,12 +82,13 @@ registry = {{ url = "http://{source.address("registry")}", {login} }}
 
     def rejoin(self):
         """Returns the result for each topic by name, and the warnings."""
-        done = self.run("rejoin", ALL, check=False)
+        done = first = self.run("rejoin", ALL, check=False)
         if done.returncode:
             assert "--recopy" in done.stderr, done.stderr
             done = self.run("rejoin", f"{ALL} --recopy")
         (report,) = _items(done)
-        return {topic["name"]: topic for topic in report["topics"]}, report.get("warnings", [])
+        warnings = [*_items(first)[0]["warnings"], *report["warnings"]]
+        return {topic["name"]: topic for topic in report["topics"]}, warnings
 
     def delete_copy(self, name):
         self.standby.call("DeleteTopics", topics=[name])

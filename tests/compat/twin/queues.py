@@ -75,7 +75,9 @@ def send(tenant, rng, role):
     for index in range(rng.randint(2, 5)):
         number = rng.randrange(20)
         record = tenant.new_record(rng, index, f"k{number % 5}")
-        headers = {"tidelog-id": b"%d" % number, "tidelog-priority": b"%d" % rng.randrange(4)}
+        # A trim may end the deduplication window early, so no id is used again after one.
+        message_id = b"%d-%d" % (tenant.trims, number)
+        headers = {"tidelog-id": message_id, "tidelog-priority": b"%d" % rng.randrange(4)}
         headers |= rng.choice([{}] * 5 + [{"tidelog-delay-ms": b"%d" % HOUR_MS}])
         headers |= rng.choice([{}] * 5 + [{"tidelog-ttl-ms": b"%d" % HOUR_MS}])
         record["headers"] += pairs(headers)

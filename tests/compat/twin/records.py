@@ -108,6 +108,7 @@ def transact(tenant, rng, role):
 
 
 def trim_to(tenant, role, partition, offset):
+    tenant.trims += role == "jobs"
     item = {"topic": tenant.name(role), "partition": partition, "before_offset": offset}
     tenant.call("TrimPartitions", items=[item])
 

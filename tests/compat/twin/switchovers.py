@@ -2,7 +2,7 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-from . import queues
+from . import queues, topics
 from .conflicts import Conflict
 from .experiment import DEFAULTS, in_parallel
 from .mirrors import Mirror
@@ -45,6 +45,9 @@ class Switchover(Path):
         for tenant in experiment.moved + experiment.twins:
             tenant.producer = None
             tenant.sequence = 0
+            # Each site has its own durability, which decides whether transactions are refused.
+            for role in topics.ROLES:
+                topics.set_configs(tenant, role, {"durability": None})
             # A mirror keeps a permanently deleted version as a soft-deleted one.
             if tenant.has_purged_subject:
                 tenant.exempt.add("schema-history/numbers")

@@ -28,6 +28,7 @@ class Tenant:
         self.sequence = 0
         self.compacted = set()
         self.key_generation = 0
+        self.trims = 0
         self.appends = []
         self.tokens = []
         self.leases = defaultdict(list)

@@ -21,6 +21,11 @@ CHANGES = {
     "durability": ["replicated"],
     "dedup.window.ms": ["3600000"],
 }
+# These configs are listed only if they are set, and a mirror follows a reset by setting the default.
+UNLISTED_DEFAULTS = {
+    "dedup.window.ms": "600000",
+    "message.timestamp.after.max.ms": str(2**63 - 1),
+}
 SITE_PREFIXES = ("durability", "leader.", "min.insync.", "unclean.", "remote.", "local.retention.")
 SOURCE_CLUSTER = 2
 SOURCE_TOPIC = 3
@@ -132,8 +137,7 @@ def inspect(tenant, _rng, role):
     # Versions imply the index, which is listed only if it is set.
     if effective.get("key.versions") == "true":
         effective.setdefault("key.index", "true")
-    # So is the window. A mirror follows its reset by setting the default.
-    effective.setdefault("dedup.window.ms", "600000")
+    effective = UNLISTED_DEFAULTS | effective
     tenant.observe("topic-configs/effective", "effective", portable_configs(effective))
     inherited = (entry for entry in topic.configs if entry.source != SOURCE_TOPIC)
     tenant.observe("defaults", "inherited", {entry.name: entry.value for entry in inherited})
