@@ -114,6 +114,10 @@ impl File for FaultyFile {
         self.file.read_at(buffer, position)
     }
 
+    fn read_new(&self, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
+        self.file.read_new(bytes, position)
+    }
+
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         self.faults.step(self.target, "write", || {
             if let Some(site) = failpoint::due(self.target.name(), "write", Phase::Half) {

@@ -69,6 +69,15 @@ pub trait File: Send + Sync + Debug {
     /// Reads up to `buffer.len()` bytes; fewer only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
+    /// Like [`File::read_at`], into a new buffer of up to `bytes` bytes. A real file does not zero
+    /// that buffer first, so a wrapper should forward this call.
+    fn read_new(&self, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = vec![0; bytes];
+        let read = self.read_at(&mut buffer, position)?;
+        buffer.truncate(read);
+        Ok(buffer)
+    }
+
     /// Writes all the slices consecutively. After an error, any part may have been written.
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()>;
 
@@ -137,6 +146,11 @@ pub(crate) fn read(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Res
     retry_on_eio(|| file.read_at(buffer, position))
 }
 
+/// Calls [`File::read_new`], retrying once on EIO.
+pub(crate) fn read_new(file: &dyn File, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
+    retry_on_eio(|| file.read_new(bytes, position))
+}
+
 /// Reads a whole small file.
 ///
 /// # Errors
@@ -152,10 +166,7 @@ pub fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
 pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let file = open_to_read(disk, path)?;
     let wanted = file.len()?.min(bytes_max);
-    let mut bytes = vec![0; usize::try_from(wanted).map_err(io::Error::other)?];
-    let read = read(&*file, &mut bytes, 0)?;
-    bytes.truncate(read);
-    Ok(bytes)
+    read_new(&*file, usize::try_from(wanted).map_err(io::Error::other)?, 0)
 }
 
 /// Reads `range` of a file and writes it back unchanged, so that the next fsync writes it to disk.

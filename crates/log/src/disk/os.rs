@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
 use super::{Disk, File, Open};
@@ -108,6 +109,21 @@ impl File for OsFile {
         Ok(filled)
     }
 
+    fn read_new(&self, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
+        let mut buffer = Vec::with_capacity(bytes);
+        while buffer.len() < bytes {
+            let next = position + buffer.len() as u64;
+            match rustix::io::pread(&self.0, spare_capacity(&mut buffer), next) {
+                Ok(0) => break,
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(err) => return Err(err.into()),
+            }
+        }
+        // A vector may have more capacity than was requested.
+        buffer.truncate(bytes);
+        Ok(buffer)
+    }
+
     fn write_at(&self, slices: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
         let mut slices = slices.to_vec();
         let mut rest = slices.as_mut_slice();
@@ -176,6 +192,16 @@ mod tests {
         let mut got = vec![0; expected.len() + 10];
         assert_eq!(file.read_at(&mut got, 7).unwrap(), expected.len());
         assert_eq!(got[..expected.len()], expected[..]);
+    }
+
+    #[test]
+    fn a_read_into_a_new_buffer_is_short_only_at_the_end_of_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsDisk.open(&dir.path().join("f"), Open::Create).unwrap();
+        file.write_at(&[IoSlice::new(b"abcdef")], 0).unwrap();
+        for (bytes, position, expected) in [(0, 0, ""), (3, 1, "bcd"), (9, 4, "ef"), (2, 7, "")] {
+            assert_eq!(file.read_new(bytes, position).unwrap(), expected.as_bytes());
+        }
     }
 
     #[test]

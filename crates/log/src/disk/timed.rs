@@ -88,6 +88,10 @@ impl File for TimedFile {
         self.file.read_at(buffer, position)
     }
 
+    fn read_new(&self, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
+        self.file.read_new(bytes, position)
+    }
+
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         self.file.write_at(slices, position)
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use smallvec::SmallVec;
 use tidelog_types::batch::{CRC_FROM, Info, SharedBatch};
 use tidelog_types::{LogIndex, Timestamp};
@@ -272,10 +272,7 @@ impl Scanner {
 }
 
 fn read(file: &dyn File, position: u64, bytes: usize) -> io::Result<Bytes> {
-    let mut chunk = BytesMut::zeroed(bytes);
-    let read = disk::read(file, &mut chunk, position)?;
-    chunk.truncate(read);
-    Ok(chunk.freeze())
+    disk::read_new(file, bytes, position).map(Bytes::from)
 }
 
 /// The read size when searching for a valid entry after corruption.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use smallvec::SmallVec;
 use tidelog_types::batch::BatchKind;
 
@@ -51,11 +51,9 @@ impl SegmentSlice {
     }
 
     fn read(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
-        let mut bytes = BytesMut::zeroed(self.bytes);
-        let read = disk::read(&*self.segment.file()?, &mut bytes, self.position)
+        let bytes = disk::read_new(&*self.segment.file()?, self.bytes, self.position)
+            .map(Bytes::from)
             .map_err(|err| self.segment.read_error(self.position, err))?;
-        bytes.truncate(read);
-        let bytes = bytes.freeze();
         let corrupt = |reason: String| self.segment.corrupt(self.position, reason);
         let envelope = Envelope::decode(&bytes, self.segment.head.generation)
             .map_err(|flaw| corrupt(flaw.to_string()))?;

@@ -208,6 +208,10 @@ impl File for BoundedFile {
         self.handle.file(&self.pool)?.read_at(buffer, position)
     }
 
+    fn read_new(&self, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
+        self.handle.file(&self.pool)?.read_new(bytes, position)
+    }
+
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         self.write(|file| file.write_at(slices, position))
     }
