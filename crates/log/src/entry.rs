@@ -64,7 +64,7 @@ pub struct NewEntry {
     pub body: SmallVec<[Bytes; 1]>,
     /// The checksum that the leader computed over its log, up to and including this entry. A
     /// follower sets this field, and its log rejects the entry as corrupt if it computes a
-    /// different value. Setting the field also makes the log verify the CRC of every batch.
+    /// different value. [`Log::append`](crate::Log::append) then also verifies each batch's CRC.
     pub expect_chain: Option<u32>,
     /// The size and CRC that each batch in `body` had before compaction. It is set only if the
     /// entry was compacted, for example by the replica that sent it.

@@ -152,7 +152,15 @@ impl Inspected {
     /// entries that a follower received from its leader. On the leader, the produce path has
     /// already verified them.
     pub(crate) fn of(entry: &NewEntry) -> Result<Self, Error> {
-        let verify = entry.expect_chain.is_some();
+        Self::of_entry(entry, entry.expect_chain.is_some())
+    }
+
+    /// Like [`Inspected::of`], for an entry whose batch CRCs the caller has verified.
+    pub(crate) fn of_verified(entry: &NewEntry) -> Result<Self, Error> {
+        Self::of_entry(entry, false)
+    }
+
+    fn of_entry(entry: &NewEntry, verify: bool) -> Result<Self, Error> {
         Self::body(entry.kind, &entry.body, verify)
             .and_then(|body| body.compacted_from(entry.kind, entry.original.as_ref()))
             .map_err(|reason| Error::BadBody { index: entry.position.index, reason })

@@ -12,6 +12,9 @@ use crate::error::Error;
 use crate::log_tail::{Inspected, LogTail, Placed};
 use crate::segment::Head;
 
+/// Validates the body of a new entry.
+pub(super) type Inspect = fn(&NewEntry) -> Result<Inspected, Error>;
+
 impl Log {
     /// Appends all of `entries`, or none on an error. It does no I/O, and the entries are readable
     /// from memory when it returns.
@@ -19,8 +22,27 @@ impl Log {
     /// `done` is called exactly once, in append order, after the fsync that covers the entries. If
     /// the entries are rejected or the log has failed, `done` gets the error before this returns.
     pub fn append(&self, entries: Vec<NewEntry>, done: Done) -> Result<Vec<Header>, Error> {
+        self.append_with(Inspected::of, entries, done)
+    }
+
+    /// Like [`Log::append`], but never verifies the CRCs of record batches. The caller must have
+    /// done so, because a corrupt batch would be stored and then fail every read.
+    pub fn append_verified(
+        &self,
+        entries: Vec<NewEntry>,
+        done: Done,
+    ) -> Result<Vec<Header>, Error> {
+        self.append_with(Inspected::of_verified, entries, done)
+    }
+
+    fn append_with(
+        &self,
+        inspect: Inspect,
+        entries: Vec<NewEntry>,
+        done: Done,
+    ) -> Result<Vec<Header>, Error> {
         let mut done = Some(done);
-        let appended = self.try_append(entries, &mut done);
+        let appended = self.try_append(inspect, entries, &mut done);
         match &appended {
             Ok(_) => self.submit_entries(),
             Err(err) => {
@@ -52,12 +74,14 @@ impl Log {
 
     pub(super) fn try_append(
         &self,
+        inspect: Inspect,
         entries: Vec<NewEntry>,
         done: &mut Option<Done>,
     ) -> Result<Vec<Header>, Error> {
         // Parsing and validating the entries' bodies is the expensive part of an append, so do it
         // before locking the log's state.
-        let bodies = entries.iter().map(|e| self.inspect(e)).collect::<Result<Vec<_>, _>>()?;
+        let bodies = entries.iter().map(|entry| self.check_size(entry, inspect(entry)?));
+        let bodies = bodies.collect::<Result<Vec<_>, _>>()?;
 
         let segment_bytes = self.segment_bytes.load(Ordering::Relaxed);
         let mut state = self.state();
@@ -76,8 +100,7 @@ impl Log {
         Ok(headers)
     }
 
-    fn inspect(&self, entry: &NewEntry) -> Result<Inspected, Error> {
-        let body = Inspected::of(entry)?;
+    fn check_size(&self, entry: &NewEntry, body: Inspected) -> Result<Inspected, Error> {
         if body.appended_bytes > self.config.entry_bytes_max {
             return Err(Error::BadBody {
                 index: entry.position.index,

@@ -12,6 +12,7 @@ use super::{Log, file_name, lock};
 use crate::entry::NewEntry;
 use crate::flusher::FlushJob;
 use crate::full_disk::Failure;
+use crate::log_tail::Inspected;
 use crate::segment::{Head, Segment};
 
 impl FlushJob for Log {
@@ -97,7 +98,7 @@ impl Log {
     /// Writes the first entry of a log that is still being built. One fsync covers the entry and
     /// the segment header.
     pub(super) fn write_first(&self, entry: NewEntry) -> io::Result<()> {
-        self.try_append(vec![entry], &mut None).map_err(io::Error::other)?;
+        self.try_append(Inspected::of, vec![entry], &mut None).map_err(io::Error::other)?;
         let (pending, segment) = {
             let state = self.state();
             (state.pending(), Arc::clone(state.last()))

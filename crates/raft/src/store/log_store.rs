@@ -323,7 +323,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(result.map_err(|err| io::Error::new(err.kind(), err)));
         });
         failpoint!("replica", "append", Before);
-        self.log.append(entries, done).map_err(io::Error::other)?;
+        // The produce path has verified a leader's batches, and `link::wire` a follower's.
+        self.log.append_verified(entries, done).map_err(io::Error::other)?;
         Ok(())
     }
 
