@@ -58,15 +58,16 @@ impl Writer {
 
     /// Writes and syncs a frame.
     pub(super) fn append(&mut self, frame: Frame) -> io::Result<()> {
-        let mut bytes = frame.finish(self.end);
-        let end = self.end + bytes.len() as u64;
+        let [head, mut rest] = frame.finish(self.end);
+        let bytes = head.len() + rest.len();
+        let end = self.end + bytes as u64;
         if end > self.file_end {
-            let is_small = bytes.len() <= PREALLOCATING_FRAME_BYTES_MAX;
+            let is_small = bytes <= PREALLOCATING_FRAME_BYTES_MAX;
             let zeros = if is_small { self.end.min(PREALLOCATE_BYTES_MAX) } else { 0 };
-            bytes.resize(bytes.len() + zeros as usize, 0);
+            rest.resize(rest.len() + zeros as usize, 0);
             self.file_end = end + zeros;
         }
-        self.file.write_at(&[IoSlice::new(&bytes)], self.end)?;
+        self.file.write_at(&[IoSlice::new(&head), IoSlice::new(&rest)], self.end)?;
         if !canary!(AckBeforeFsync) {
             self.file.sync_data()?;
         }

@@ -104,13 +104,13 @@ impl Frame {
         );
     }
 
-    /// Returns the bytes to write at `position`, including the padding.
-    pub(super) fn finish(self, position: u64) -> Vec<u8> {
+    /// Returns the two buffers to write at `position`: the header with the manifest, and the writes
+    /// with the padding.
+    pub(super) fn finish(mut self, position: u64) -> [Vec<u8>; 2] {
         let manifest_bytes = self.groups.len() * GROUP_BYTES + CRC_BYTES;
         let bytes = HEADER_BYTES + WRITE_HEADER_BYTES + manifest_bytes + self.writes.len();
         assert!(bytes <= BYTES_MAX, "only small writes are journaled");
-        let padded = bytes.next_multiple_of(BLOCK_BYTES);
-        let mut frame = Vec::with_capacity(padded);
+        let mut frame = Vec::with_capacity(bytes - self.writes.len());
         frame.resize(HEADER_BYTES, 0);
         frame[..8].copy_from_slice(MAGIC);
         frame[8..12].copy_from_slice(&FORMAT.to_be_bytes());
@@ -120,11 +120,10 @@ impl Frame {
         frame.extend(self.groups.iter().flat_map(|group| group.to_bytes()));
         let manifest_crc = crc32c::crc32c(&frame[16..]);
         frame.extend_from_slice(&manifest_crc.to_be_bytes());
-        frame.extend_from_slice(&self.writes);
-        let crc = checksum(&frame);
+        let crc = crc32c::crc32c_append(checksum(&frame), &self.writes);
         frame[12..16].copy_from_slice(&crc.to_be_bytes());
-        frame.resize(padded, 0);
-        frame
+        self.writes.resize(bytes.next_multiple_of(BLOCK_BYTES) - frame.len(), 0);
+        [frame, self.writes]
     }
 }
 
