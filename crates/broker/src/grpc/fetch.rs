@@ -8,12 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tidelog_core::{
     Error, PartitionRef, READ_BYTES_MIN, Reader, Reservation, Session, Start, invalid, isolation,
     limits, size, time,
 };
+use tidelog_proto::framing::SharedFetchResponse;
 use tidelog_proto::v1::fetch_request::Request as ClientRequest;
 use tidelog_proto::v1::fetch_until::Until;
 use tidelog_proto::v1::offset_spec::Spec;
@@ -30,7 +30,7 @@ type Requests = BoxStream<'static, Result<FetchRequest, Status>>;
 pub(super) async fn open(
     session: Session,
     mut requests: Requests,
-) -> Result<BoxStream<'static, Result<FetchResponse, Status>>, Status> {
+) -> Result<BoxStream<'static, Result<SharedFetchResponse, Status>>, Status> {
     let first = requests.next().await.transpose()?;
     let Some(ClientRequest::Open(open)) = first.and_then(|first| first.request) else {
         return Err(invalid("the first request of a fetch stream must be an `open` request").into());
@@ -133,13 +133,14 @@ impl Fetch {
 
     /// Returns the next response. It has no batches if nothing could be sent within the client's
     /// `max_wait_ms`.
-    async fn respond(&mut self) -> Result<FetchResponse, Error> {
+    async fn respond(&mut self) -> Result<SharedFetchResponse, Error> {
         // HTTP/2 asks for a response only after it has sent the previous one, so the memory
         // reserved for the previous response can be released.
         self.memory = None;
         if let Some((_, read_replica)) = self.reader.read_replica(&self.rack) {
             self.has_redirected = true;
-            return Ok(FetchResponse { read_replica, ..self.response(Vec::new()) });
+            let fields = FetchResponse { read_replica, ..self.fields() };
+            return Ok(SharedFetchResponse::new(fields, Vec::new()));
         }
         let deadline = Instant::now() + self.wait;
         loop {
@@ -152,8 +153,7 @@ impl Fetch {
             if let Some(fetched) = self.reader.read(bytes_min, bytes_max).await? {
                 self.credit -= fetched.bytes() as i64;
                 self.memory = Some(fetched.memory);
-                let batches = fetched.batches.into_iter().map(SharedBatch::into_bytes);
-                return Ok(self.response(batches.collect()));
+                return Ok(self.response(fetched.batches));
             }
             if is_due {
                 return Ok(self.response(Vec::new()));
@@ -166,10 +166,14 @@ impl Fetch {
         }
     }
 
-    fn response(&self, batches: Vec<Bytes>) -> FetchResponse {
+    fn response(&self, batches: Vec<SharedBatch>) -> SharedFetchResponse {
+        SharedFetchResponse::new(self.fields(), batches)
+    }
+
+    fn fields(&self) -> FetchResponse {
         let retained = self.reader.retained();
         FetchResponse {
-            batches,
+            batches: Vec::new(),
             high_watermark: retained.end.to_wire(),
             log_start: retained.start.to_wire(),
             next_offset: self.reader.next_offset().to_wire(),

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use futures_util::future::{Either, FutureExt, select};
 use futures_util::stream::StreamExt;
 use tidelog_core::{Core, Endpoint, limits};
-use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
+use tidelog_proto::framing::{Incoming, PRODUCE, SHARED_FETCH};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::backup_service_server::BackupServiceServer;
 use tidelog_proto::v1::broker_admin_service_server::BrokerAdminServiceServer;
@@ -129,7 +129,7 @@ fn forwardable() -> Routes {
         let session = session_of(requests.extensions());
         std::future::ready(Ok(ProduceStream::new(&session, requests.boxed())))
     });
-    let fetch = FETCH.served_by(limits::MESSAGE_BYTES_MAX, |requests: Incoming<_>| {
+    let fetch = SHARED_FETCH.served_by(limits::MESSAGE_BYTES_MAX, |requests: Incoming<_>| {
         fetch::open(session_of(requests.extensions()), requests.boxed())
     });
     // Route `Produce` and `Fetch` to our own handlers, which avoid copying record batches. These
@@ -137,7 +137,7 @@ fn forwardable() -> Routes {
     let streams = Routes::default()
         .into_axum_router()
         .route_service(PRODUCE.path(), produce)
-        .route_service(FETCH.path(), fetch);
+        .route_service(SHARED_FETCH.path(), fetch);
     Routes::from(streams)
         .add_service(limited!(LogServiceServer::new(Services)))
         .add_service(limited!(GroupServiceServer::new(Services)))

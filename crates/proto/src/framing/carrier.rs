@@ -9,7 +9,8 @@ use std::mem::take;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
+use tidelog_types::batch::SharedBatch;
 
 use super::LARGE_BYTES;
 use crate::v1;
@@ -21,6 +22,61 @@ pub trait Carrier: Message + Default + 'static {
         out.fields(&self);
     }
 }
+
+/// A message that can be sent: a [`Carrier`], or another form of one.
+pub trait Outbound: 'static {
+    /// The number of bytes that [`Outbound::send_into`] adds.
+    fn encoded_bytes(&self) -> usize;
+
+    /// Encodes the message into `out`.
+    fn send_into(self, out: &mut Pieces);
+}
+
+impl<M: Carrier> Outbound for M {
+    fn encoded_bytes(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn send_into(self, out: &mut Pieces) {
+        self.scatter(out);
+    }
+}
+
+/// A `FetchResponse` whose batches are as the log holds them. A cached batch lacks its base offset
+/// and leader epoch, so the protobuf message would need a copy of it.
+#[derive(Clone, Debug)]
+pub struct SharedFetchResponse {
+    fields: v1::FetchResponse,
+    batches: Vec<SharedBatch>,
+}
+
+impl SharedFetchResponse {
+    /// A response that has `batches` after those of `fields`.
+    #[must_use]
+    pub const fn new(fields: v1::FetchResponse, batches: Vec<SharedBatch>) -> Self {
+        Self { fields, batches }
+    }
+}
+
+impl Outbound for SharedFetchResponse {
+    fn encoded_bytes(&self) -> usize {
+        let field_bytes = |batch: &SharedBatch| {
+            key_len(FETCHED_BATCH) + encoded_len_varint(batch.size() as u64) + batch.size()
+        };
+        self.fields.encoded_len() + self.batches.iter().map(field_bytes).sum::<usize>()
+    }
+
+    fn send_into(self, out: &mut Pieces) {
+        self.fields.scatter(out);
+        for batch in self.batches {
+            let (stamp, rest) = batch.into_stamp_and_rest();
+            out.batch_in_parts(FETCHED_BATCH, &stamp, rest);
+        }
+    }
+}
+
+/// The number of the field `FetchResponse.batches`.
+const FETCHED_BATCH: u32 = 1;
 
 /// A queue of encoded buffers that are waiting to be sent.
 #[derive(Debug, Default)]
@@ -36,12 +92,12 @@ pub struct Pieces {
 
 impl Pieces {
     /// Appends the gRPC message prefix, followed by a message whose encoded length is `bytes`.
-    pub(super) fn push(&mut self, message: impl Carrier, bytes: u32) {
+    pub(super) fn push(&mut self, message: impl Outbound, bytes: u32) {
         const UNCOMPRESSED: u8 = 0;
         self.capacity = bytes as usize;
         self.open.put_u8(UNCOMPRESSED);
         self.open.put_u32(bytes);
-        message.scatter(self);
+        message.send_into(self);
     }
 
     /// Whether enough is buffered that it should be sent before more messages are encoded.
@@ -65,12 +121,18 @@ impl Pieces {
     }
 
     fn batch(&mut self, field: u32, batch: Bytes) {
-        self.begin(field, batch.len());
-        if batch.len() < LARGE_BYTES {
+        self.batch_in_parts(field, &[], batch);
+    }
+
+    /// Appends a batch that consists of a short `head` and `rest`.
+    fn batch_in_parts(&mut self, field: u32, head: &[u8], rest: Bytes) {
+        self.begin(field, head.len() + rest.len());
+        self.open.extend_from_slice(head);
+        if rest.len() < LARGE_BYTES {
             self.open.reserve(take(&mut self.capacity));
-            return self.open.extend_from_slice(&batch);
+            return self.open.extend_from_slice(&rest);
         }
-        self.closed.extend([self.open.split().freeze(), batch]);
+        self.closed.extend([self.open.split().freeze(), rest]);
     }
 
     #[cfg(feature = "raft")]
@@ -105,7 +167,7 @@ impl Carrier for v1::FetchResponse {
     fn scatter(mut self, out: &mut Pieces) {
         let batches = take(&mut self.batches);
         out.fields(&self);
-        batches.into_iter().for_each(|batch| out.batch(1, batch));
+        batches.into_iter().for_each(|batch| out.batch(FETCHED_BATCH, batch));
     }
 }
 

@@ -32,7 +32,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstDecoder;
 
-pub use self::carrier::{Carrier, Pieces};
+pub use self::carrier::{Carrier, Outbound, Pieces, SharedFetchResponse};
 pub use self::incoming::Incoming;
 use self::outgoing::{Outgoing, Side};
 use crate::v1;
@@ -71,6 +71,10 @@ pub const PRODUCE: Method<v1::ProduceRequest, v1::ProduceResponse> =
 /// `LogService.Fetch`.
 pub const FETCH: Method<v1::FetchRequest, v1::FetchResponse> =
     Method::at("/tidelog.v1.LogService/Fetch", Caller::Anybody);
+
+/// [`FETCH`] as a broker serves it. The bytes on the wire are the same.
+pub const SHARED_FETCH: Method<v1::FetchRequest, SharedFetchResponse> =
+    Method::at(FETCH.path, FETCH.caller);
 
 /// `RaftService.Exchange`.
 #[cfg(feature = "raft")]
@@ -119,7 +123,9 @@ impl<Q: Carrier, A: Carrier> Method<Q, A> {
             Some(status) => Err(status),
         }
     }
+}
 
+impl<Q: Carrier, A: Outbound> Method<Q, A> {
     /// Creates a service that passes each call to `handler`, with messages limited to `bytes_max`
     /// bytes.
     pub fn served_by<H, F, S>(&self, bytes_max: usize, handler: H) -> Served<Q, H>
@@ -145,7 +151,7 @@ impl<B, Q, A, H, F, S> Service<Request<B>> for Served<Q, H>
 where
     B: http_body::Body<Data = Bytes, Error: Into<StdError>> + Send + 'static,
     Q: Message + Default,
-    A: Carrier,
+    A: Outbound,
     H: Fn(Incoming<Q>) -> F,
     F: Future<Output = Result<S, Status>> + Send + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,

@@ -9,7 +9,7 @@ use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 use tonic::codegen::tokio_stream::Stream;
 
-use super::carrier::{Carrier, Pieces};
+use super::carrier::{Outbound, Pieces};
 use super::too_large;
 
 /// Which side of the call is sending. A server ends its stream with a gRPC status in the trailers,
@@ -37,7 +37,7 @@ enum State<S> {
     Ended,
 }
 
-impl<M: Carrier, S: Stream<Item = Result<M, Status>>> Outgoing<S> {
+impl<M: Outbound, S: Stream<Item = Result<M, Status>>> Outgoing<S> {
     pub(super) fn new(messages: S, side: Side, bytes_max: usize) -> Self {
         Self { state: State::Open(Box::pin(messages)), pieces: Pieces::default(), side, bytes_max }
     }
@@ -57,14 +57,14 @@ impl<M: Carrier, S: Stream<Item = Result<M, Status>>> Outgoing<S> {
     }
 
     fn push(&mut self, message: M) -> Result<(), Status> {
-        let bytes = message.encoded_len();
+        let bytes = message.encoded_bytes();
         let allowed = u32::try_from(bytes).ok().filter(|_| bytes <= self.bytes_max);
         self.pieces.push(message, allowed.ok_or_else(|| too_large(bytes, self.bytes_max))?);
         Ok(())
     }
 }
 
-impl<M: Carrier, S: Stream<Item = Result<M, Status>>> http_body::Body for Outgoing<S> {
+impl<M: Outbound, S: Stream<Item = Result<M, Status>>> http_body::Body for Outgoing<S> {
     type Data = Bytes;
     type Error = Status;
 

@@ -9,8 +9,12 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 use http_body::{Body as _, Frame};
 use prost::Message;
-use tidelog_proto::framing::{Caller, Carrier, FETCH, Incoming, Method, PRODUCE};
+use tidelog_proto::framing::{
+    Caller, Carrier, FETCH, Incoming, Method, PRODUCE, SHARED_FETCH, SharedFetchResponse,
+};
 use tidelog_proto::v1::{FetchRequest, FetchResponse, ProduceRequest, ProduceResponse};
+use tidelog_types::Offset;
+use tidelog_types::batch::{HEADER_BYTES, STAMP_BYTES, SharedBatch};
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::Request;
@@ -155,6 +159,32 @@ fn entries_keep_their_order_and_large_parts_are_not_copied() {
     };
     for (sent, got) in parts(&sent).iter().zip(parts(&got)).filter(|(sent, _)| !sent.is_empty()) {
         assert_eq!(got.as_ptr() == sent.as_ptr(), sent.len() >= LARGE, "{} bytes", sent.len());
+    }
+}
+
+#[test]
+fn shared_batches_arrive_with_their_offsets_and_large_ones_are_not_copied() {
+    let sizes = [HEADER_BYTES, LARGE, LARGE + STAMP_BYTES, 300_000, 70_000];
+    let stored = sizes.map(batch);
+    let shared = stored.clone().map(|bytes| SharedBatch::new(bytes, Offset(40), 3)).to_vec();
+    let fields = FetchResponse { next_offset: 4, ..FetchResponse::default() };
+    let response = SharedFetchResponse::new(fields.clone(), shared.clone());
+    let mut server = SHARED_FETCH
+        .served_by(BYTES_MAX, move |_| ready(Ok(tokio_stream::once(Ok(response.clone())))));
+
+    let mut received = now(FETCH.call(server.clone(), tokio_stream::empty(), BYTES_MAX)).unwrap();
+    let batches = shared.into_iter().map(SharedBatch::into_bytes).collect();
+    assert!(now(received.message()).unwrap() == Some(FetchResponse { batches, ..fields }));
+
+    let mut body = now(server.call(Request::new(Body::empty()))).unwrap().into_body();
+    let mut frames = Vec::new();
+    while let Some(frame) = now(std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx))) {
+        frames.extend(frame.unwrap().into_data());
+    }
+    for bytes in stored {
+        let rest = &bytes[STAMP_BYTES..];
+        let is_shared = frames.iter().any(|frame| frame.as_ptr() == rest.as_ptr());
+        assert_eq!(is_shared, rest.len() >= LARGE, "{} bytes", bytes.len());
     }
 }
 

@@ -145,7 +145,15 @@ impl SharedBatch {
     /// base offset and leader epoch, and the rest, which is shared instead of copied.
     #[must_use]
     pub fn into_parts(self) -> [Bytes; 2] {
-        [Bytes::copy_from_slice(&self.stamp), self.bytes.slice(STAMP_BYTES..)]
+        let (stamp, rest) = self.into_stamp_and_rest();
+        [Bytes::copy_from_slice(&stamp), rest]
+    }
+
+    /// Like [`SharedBatch::into_parts`], without an allocation.
+    #[must_use]
+    pub fn into_stamp_and_rest(mut self) -> ([u8; STAMP_BYTES], Bytes) {
+        bytes::Buf::advance(&mut self.bytes, STAMP_BYTES);
+        (self.stamp, self.bytes)
     }
 
     /// Returns the batch as one contiguous buffer. This copies it, unless the stored bytes already
