@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass
 
-from .workloads import WORKLOADS
+from .workloads import QUEUE_RATES, WORKLOADS
 
-MORE_IS_BETTER = ("records/s", "MB/s", "commits/s")
+MORE_IS_BETTER = ("records/s", "MB/s", "commits/s", "messages/s")
 
 
 @dataclass(frozen=True)
@@ -33,6 +33,8 @@ TITLES = {
     "partitions": "Many partitions of three replicas",
     "disk": "What the disk can do",
     **{name: workload.title() for name, workload in WORKLOADS.items()},
+    **{name: f"One queue over AMQP, {f'{rate:,} messages/s' if rate else 'saturated'}"
+       for name, rate in QUEUE_RATES.items()},
 }
 
 FIGURES = tuple(TITLES)
@@ -60,18 +62,27 @@ for _name, _workload in WORKLOADS.items():
         MEASURES += (Measure(_name, "records_per_s", "committed transactions", "commits/s"),
                      Measure(_name, "cpu_us", "CPU of all brokers per transaction", "µs"))
         continue
+    _counted = "records read" if _workload.mode == "replay" else "acked records"
     MEASURES += (
-        Measure(_name, "records_per_s", "acked records", "records/s"),
+        Measure(_name, "records_per_s", _counted, "records/s"),
+        Measure(_name, "catch_up_per_s", "catching up", "records/s"),
         Measure(_name, "cpu_us", "CPU of all brokers per record", "µs", 1),
         Measure(_name, "jit_percent", "JIT compilers' share of it", "%"),
         Measure(_name, "client_cpu_us", "CPU of the load per record", "µs", 1),
         Measure(_name, "rss_mib", "memory of a broker", "MiB"),
         Measure(_name, "elections", "elections", "count"),
     )
+for _name in QUEUE_RATES:
+    MEASURES += (
+        Measure(_name, "records_per_s", "confirmed and delivered", "messages/s"),
+        Measure(_name, "p50_ms", "p50", "ms", 1, True),
+        Measure(_name, "p99_ms", "p99", "ms", 1, True),
+        Measure(_name, "cpu_us", "CPU of all brokers per message", "µs", 1),
+    )
 
 # Figures that are taken one after the other on the same cluster.
 GROUPS = (("disk",), ("produce", "consume", "latency"), ("failover",), ("partitions",),
-          *((name,) for name in WORKLOADS))
+          *((name,) for name in (*WORKLOADS, *QUEUE_RATES)))
 
 
 def measures_of(figure):

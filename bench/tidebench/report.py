@@ -3,6 +3,7 @@
 import json
 import shutil
 
+from . import ratios
 from .figures import FIGURES, TITLES, measures_of
 from .plot import Bar, Panel, draw
 
@@ -14,11 +15,14 @@ def write(results, out):
     for figure in FIGURES:
         if figure in results["summary"]:
             (out / f"{figure}.svg").write_text(plot(results, figure))
+    if chart := ratios.chart(results):
+        (out / "ratios.svg").write_text(chart)
 
 
 def clear(out):
     """Takes away what an earlier run has left."""
-    for name in ("results.json", "results.md", *(f"{figure}.svg" for figure in FIGURES)):
+    for name in ("results.json", "results.md", "ratios.svg",
+                 *(f"{figure}.svg" for figure in FIGURES)):
         (out / name).unlink(missing_ok=True)
     shutil.rmtree(out / "logs", ignore_errors=True)
 

@@ -8,19 +8,19 @@ import time
 
 from . import machine
 from .figures import GROUPS, MEASURES
-from .measuring import Figures, warm_for, written_bytes_per_s
+from .measuring import Figures, warm_for, workload_of, written_bytes_per_s
 from .peers import contenders, reference
 from .peers.base import Missing
 from .processes import Failed
 from .report import write
 from .stats import summarize
 from .warmup import WarmUp
-from .workloads import WORKLOADS
+from .workloads import QUEUE_RATES, WORKLOADS
 
 # A longer log says the same again and again.
 LOG_BYTES_MAX = 10 << 20
 # Figures that one stall of the machine would make something else.
-DELICATE = ("latency", "failover", "partitions", *WORKLOADS)
+DELICATE = ("latency", "failover", "partitions", *WORKLOADS, *QUEUE_RATES)
 # Figures that need a new cluster, because they restart brokers or read the memory of idle ones.
 FRESH = ("failover", "partitions")
 FAILURES = (Failed, Missing, OSError, subprocess.SubprocessError, KeyError, ValueError)
@@ -75,6 +75,8 @@ class Session:
                     own = [figure for figure in figures if figure in contender.figures]
                     if own:
                         self.turn(repetition, contender, own)
+            # Idle clusters would take CPU time from the loads that follow.
+            self.stop_kept([name for name in self.kept if name.endswith("-tls")])
 
     def repeats(self, figure):
         """How often a figure is taken."""
@@ -92,6 +94,9 @@ class Session:
                           lambda: contender.failover(place, self.options.rounds))
             elif figures == ["disk"]:
                 self.note(repetition, contender, "disk", lambda: contender.measure_disk(place))
+            elif figures[0] in QUEUE_RATES:
+                self.note(repetition, contender, figures[0],
+                          lambda: contender.measure_queue(figures[0], place))
             elif contender.keeps_cluster and figures[0] not in FRESH:
                 self.on_kept_cluster(repetition, contender, figures)
             else:
@@ -117,13 +122,18 @@ class Session:
 
     def on_kept_cluster(self, repetition: int, contender, figures: list[str]) -> None:
         """Takes figures on the contender's kept cluster, which is first warmed up for each."""
-        if contender.name not in self.kept:
-            place = self.data / contender.name
-            place.mkdir(exist_ok=True)
-            self.kept[contender.name] = (contender.start(place), WarmUp())
-        cluster, warm_up = self.kept[contender.name]
-        self.described[contender.name].update(
-            settings=cluster.settings, warm_up_cpu_us=warm_up.costs)
+        is_secured = workload_of(figures[0], self.options).is_secured
+        suffix = "-tls" if is_secured else ""
+        name = contender.name + suffix
+        if name not in self.kept:
+            place = self.data / name
+            shutil.rmtree(place, ignore_errors=True)
+            place.mkdir()
+            self.kept[name] = (contender.start(place, is_secured), WarmUp())
+        cluster, warm_up = self.kept[name]
+        described = self.described[contender.name]
+        described.setdefault("settings", {}).update(
+            {file + suffix: text for file, text in cluster.settings.items()})
         taken = Figures(self.options, cluster)
         try:
             for figure in figures:
@@ -133,14 +143,15 @@ class Session:
             for figure in figures:
                 self.note(repetition, contender, figure, taken.method(figure))
         finally:
+            described.setdefault("warm_up_cpu_us", {}).update(warm_up.costs)
             cluster.clean()
 
-    def stop_kept(self) -> None:
-        """Stops the kept clusters."""
-        for name, (cluster, _) in self.kept.items():
+    def stop_kept(self, names: list[str] | None = None) -> None:
+        """Stops some of the kept clusters, or all."""
+        for name in list(self.kept) if names is None else names:
+            cluster, _ = self.kept.pop(name)
             cluster.stop()
             keep_logs(self.data / name, self.options.out / "logs" / name)
-        self.kept.clear()
 
     def note(self, repetition, contender, figure, measure):
         """Takes one figure and keeps it, or why it could not be taken."""
@@ -179,6 +190,14 @@ class Session:
         if self.runs:
             write(self.results(), self.options.out)
 
+    def summary(self) -> dict:
+        """The spreads and ratios. Each figure has the reference among the systems that ran it."""
+        summary = {}
+        for figure in dict.fromkeys(run["figure"] for run in self.runs):
+            runs = [run for run in self.runs if run["figure"] == figure]
+            summary |= summarize(runs, MEASURES, reference({run["contender"] for run in runs}))
+        return summary
+
     def results(self):
         """All that was found, as it is written to results.json."""
         return {
@@ -189,7 +208,7 @@ class Session:
             "options": self.options.as_json(),
             "contenders": self.described,
             "runs": self.runs,
-            "summary": summarize(self.runs, MEASURES, reference(self.described)),
+            "summary": self.summary(),
             "failures": self.failures,
         }
 

@@ -1,4 +1,4 @@
-"""The loads with small batches: many partitions, many producers, small records or many commits."""
+"""The loads of applications: many partitions or producers, small records, consumers and commits."""
 
 from dataclasses import dataclass
 from typing import Literal
@@ -17,27 +17,66 @@ class Workload:
     # If set, each producer commits one transaction after another, with a record for each of two
     # partitions. The figures then count transactions.
     is_transactional: bool = False
-    # If set, a consumer group reads the records, and latency counts until it receives them. It
-    # commits its offsets in the background, or after each record.
+    # If set, consumer groups read the records, and latency counts until they receive them. They
+    # commit their offsets in the background, or after each record.
     commits: Literal["auto", "each"] | None = None
+    groups: int = 1
+    # If set, the values are JSON instead of random bytes.
+    compression: Literal["lz4", "zstd"] | None = None
+    # The number of records that are written first. Beside a group, a consumer reads them once.
+    # Without a group, reading them repeatedly is the whole load.
+    backlog: int = 0
+    # Whether clients log in with SCRAM, and all connections use TLS.
+    is_secured: bool = False
+
+    @property
+    def mode(self) -> str:
+        """The mode of the load program."""
+        if self.is_transactional:
+            return "transactions"
+        if self.commits:
+            return "e2e"
+        return "replay" if self.backlog else "produce"
+
+    @property
+    def needs_kafka_protocol(self) -> bool:
+        """Whether only the load program for the Kafka protocol has this load."""
+        return bool(self.is_transactional or self.kafka_flags() or self.is_secured)
 
     def title(self) -> str:
         """Describes the load in a heading."""
+        values = f"{self.compression} JSON" if self.compression else "values"
+        values += f" of {self.record_bytes:,} bytes"
+        if self.mode == "replay":
+            return f"Reading {self.backlog:,} records: {self.partitions:,} partitions, {values}"
         rate = f"{self.rate:,} records/s" if self.rate else "Saturated"
         if self.is_transactional:
             rate = "Transactions"
         elif self.linger_ms == 0:
             rate += " without linger"
-        group = {None: "", "auto": ", to a group", "each": ", to a group that commits each record"}
-        return (
-            f"{rate}: {self.partitions:,} partitions, {self.producers} producers, "
-            f"values of {self.record_bytes:,} bytes{group[self.commits]}"
-        )
+        readers = "a group" if self.groups == 1 else f"{self.groups} groups"
+        details = {
+            f"{self.partitions:,} partitions, {self.producers} producers, {values}": True,
+            f"to {readers}": self.commits == "auto",
+            f"to {readers} that commits each record": self.commits == "each",
+            f"while a consumer catches up on {self.backlog:,} records": bool(self.backlog),
+            "with TLS and SCRAM": self.is_secured,
+        }
+        return f"{rate}: {', '.join(text for text, applies in details.items() if applies)}"
 
     def flags(self) -> list[object]:
         """The flags that every load program has, except for the number of partitions."""
         rate = ["--rate", self.rate] if self.rate else []
         return ["--clients", self.producers, "--size", self.record_bytes, *rate]
+
+    def kafka_flags(self) -> list[object]:
+        """The flags that only the load program for the Kafka protocol has."""
+        values = {
+            "--compression": self.compression,
+            "--backlog": self.backlog,
+            "--groups": self.groups if self.groups > 1 else None,
+        }
+        return [word for flag, value in values.items() if value for word in (flag, value)]
 
 
 WORKLOADS = {
@@ -49,13 +88,24 @@ WORKLOADS = {
     "saturated-100": Workload(partitions=100),
     "saturated-1000": Workload(partitions=1000),
     "saturated-small": Workload(partitions=8, record_bytes=100),
+    "saturated-lz4": Workload(partitions=8, record_bytes=200, compression="lz4"),
+    "saturated-zstd": Workload(partitions=8, record_bytes=200, compression="zstd"),
+    "fetch": Workload(partitions=8, backlog=500_000),
     "group": Workload(partitions=24, rate=5_000, commits="auto"),
     "group-commits": Workload(partitions=8, rate=200, commits="each"),
+    "group-lz4": Workload(24, rate=20_000, commits="auto", record_bytes=200, compression="lz4"),
+    "group-zstd": Workload(24, rate=20_000, commits="auto", record_bytes=200, compression="zstd"),
+    "group-catch-up": Workload(partitions=24, rate=5_000, commits="auto", backlog=500_000),
+    "group-tls": Workload(partitions=24, rate=5_000, commits="auto", is_secured=True),
+    "three-groups": Workload(partitions=24, rate=5_000, producers=1, commits="auto", groups=3),
     "transactions-1": Workload(partitions=8, producers=1, linger_ms=0, is_transactional=True),
     "transactions-16": Workload(partitions=8, producers=16, linger_ms=0, is_transactional=True),
 }
 
-# The loads for load programs that have no transactions.
-PLAIN_WORKLOADS = [name for name, workload in WORKLOADS.items() if not workload.is_transactional]
+# The loads for the load programs of other protocols.
+PLAIN_WORKLOADS = [name for name, load in WORKLOADS.items() if not load.needs_kafka_protocol]
 # The loads for systems that have no consumer groups either.
 PRODUCE_WORKLOADS = [name for name in PLAIN_WORKLOADS if not WORKLOADS[name].commits]
+
+# The loads of PerfTest on one queue, each with its messages per second. None is unlimited.
+QUEUE_RATES = {"queue": None, "queue-rate": 1_000}

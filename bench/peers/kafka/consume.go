@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"hash/crc32"
+	"maps"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -15,13 +16,7 @@ func consume(o Options) (Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	var ends kadm.ListedOffsets
-	err = retry("list the end offsets", func(ctx context.Context) (err error) {
-		if ends, err = topic.admin.ListEndOffsets(ctx, o.topic); err != nil {
-			return err
-		}
-		return ends.Error()
-	})
+	ends, err := topic.listEnds()
 	if err != nil {
 		return nil, err
 	}
@@ -66,16 +61,16 @@ func readShare(
 			starts[partition] = kgo.NewOffset().At(0)
 		}
 	}
-	unfinished := len(starts)
-	consumer, err := kgo.NewClient(
-		kgo.SeedBrokers(o.servers...),
-		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{o.topic: starts}),
-	)
+	if len(starts) == 0 {
+		return nil
+	}
+	unfinished := maps.Clone(starts)
+	consumer, err := connect(o, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{o.topic: starts}))
 	if err != nil {
 		return err
 	}
 	defer consumer.Close()
-	for unfinished > 0 {
+	for len(unfinished) > 0 {
 		fetches, err := poll(consumer)
 		if err != nil {
 			return err
@@ -84,7 +79,8 @@ func readShare(
 			visit(fetched)
 			count := len(fetched.Records)
 			if count > 0 && fetched.Records[count-1].Offset+1 >= ends[fetched.Partition].Offset {
-				unfinished--
+				// A partition that has live traffic passes its end more than once.
+				delete(unfinished, fetched.Partition)
 			}
 		})
 	}

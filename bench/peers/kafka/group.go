@@ -4,19 +4,22 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"slices"
+	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The length of the scheduled send time at the start of a value.
-const dueBytes = 8
-
-// endToEnd measures the time from a record's scheduled send until a consumer group receives it.
+// endToEnd measures the time from a record's scheduled send until each consumer group receives it.
+// With a backlog, another consumer reads that from its start during the measurement.
 func endToEnd(o Options) (Result, error) {
-	if _, err := createTopic(o); err != nil {
+	topic, err := createTopic(o)
+	if err != nil {
+		return nil, err
+	}
+	backlog, err := writeBacklog(o, topic)
+	if err != nil {
 		return nil, err
 	}
 	tally := newTally(o.partitions)
@@ -24,47 +27,67 @@ func endToEnd(o Options) (Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	member, err := join(o)
+	// Times count from here, because only a difference of times uses the monotonic clock.
+	origin := time.Now()
+	stopped := make(chan error, o.groups)
+	members := make([]*kgo.Client, o.groups)
+	err = inParallel(o.groups, func(number int) (err error) {
+		group := fmt.Sprintf("%s-%d", o.topic, number)
+		if err := backlog.skip(topic, group); err != nil {
+			return err
+		}
+		members[number], err = join(o, group)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	defer member.Close()
-	// Times count from here, because only a difference of times uses the monotonic clock.
-	origin := time.Now()
-	stopped := make(chan error, 1)
-	go func() { stopped <- receive(o, member, origin, tally) }()
+	for _, member := range members {
+		defer member.Close()
+		go func() { stopped <- receive(o, member, origin, tally) }()
+	}
 
 	load := func(duration time.Duration) error {
-		var sent atomic.Int64
-		sent.Store(int64(tally.completed()))
+		var due atomic.Int64
+		due.Store(int64(tally.completed()))
 		err := inParallel(o.clients, func(client int) error {
-			pace(o, duration, func(due time.Time) {
-				producers[client].sendStamped(due.Sub(origin), tally)
-				sent.Add(1)
+			pace(o, duration, func(at time.Time) {
+				producers[client].sendStamped(at.Sub(origin), tally)
+				due.Add(int64(o.groups))
 			})
 			return producers[client].flush()
 		})
-		return errors.Join(err, awaitReceipt(tally, int(sent.Load()), stopped))
+		return errors.Join(err, awaitReceipt(tally, int(due.Load()), stopped))
 	}
 	if err := load(o.warm); err != nil {
 		return nil, err
 	}
 	tally.start()
-	if err := load(o.duration); err != nil {
+	var catchUp time.Duration
+	caughtUp := make(chan error, 1)
+	go func() {
+		began := time.Now()
+		err := backlog.read()
+		catchUp = time.Since(began)
+		caughtUp <- err
+	}()
+	if err := errors.Join(load(o.duration), <-caughtUp); err != nil {
 		return nil, err
 	}
-	return tally.summarize(o.size)
+	result, err := tally.summarize(o.size, o.groups)
+	if err == nil && o.backlog > 0 {
+		result["catch_up_per_s"] = float64(o.backlog) / catchUp.Seconds()
+	}
+	return result, err
 }
 
 // join returns the only member of a new group, once it has read the producers' first records.
-func join(o Options) (*kgo.Client, error) {
-	settings := []kgo.Opt{
-		kgo.SeedBrokers(o.servers...), kgo.ConsumerGroup(o.topic), kgo.ConsumeTopics(o.topic),
-	}
+func join(o Options, group string) (*kgo.Client, error) {
+	settings := []kgo.Opt{kgo.ConsumerGroup(group), kgo.ConsumeTopics(o.topic)}
 	if o.commitEach {
 		settings = append(settings, kgo.DisableAutoCommit())
 	}
-	member, err := kgo.NewClient(settings...)
+	member, err := connect(o, settings...)
 	for unread := o.clients * o.partitions; unread > 0 && err == nil; {
 		var fetches kgo.Fetches
 		fetches, err = poll(member)
@@ -73,11 +96,11 @@ func join(o Options) (*kgo.Client, error) {
 	return member, err
 }
 
-// sendStamped sends the next record with its scheduled send time. Only a failure is recorded.
+// sendStamped sends the next record, with its scheduled send time as the key. Only a failure is
+// recorded.
 func (p *Producer) sendStamped(due time.Duration, tally *Tally) {
 	record, _ := p.next()
-	record.Value = slices.Clone(record.Value)
-	binary.BigEndian.PutUint64(record.Value, uint64(due))
+	binary.BigEndian.PutUint64(record.Key, uint64(due))
 	p.Produce(context.Background(), record, func(_ *kgo.Record, err error) {
 		if err != nil {
 			tally.complete(time.Time{}, err)
@@ -93,7 +116,7 @@ func receive(o Options, member *kgo.Client, origin time.Time, tally *Tally) erro
 			return err
 		}
 		for record := range fetches.RecordsAll() {
-			tally.complete(origin.Add(time.Duration(binary.BigEndian.Uint64(record.Value))), nil)
+			tally.complete(origin.Add(time.Duration(binary.BigEndian.Uint64(record.Key))), nil)
 			if !o.commitEach {
 				continue
 			}
@@ -104,7 +127,7 @@ func receive(o Options, member *kgo.Client, origin time.Time, tally *Tally) erro
 	}
 }
 
-// awaitReceipt waits until the member has received the given number of records. The member stops
+// awaitReceipt waits until the members have received the given number of records. A member stops
 // if a record is missing, because its poll times out.
 func awaitReceipt(tally *Tally, records int, stopped <-chan error) error {
 	for tally.completed() < records {

@@ -16,14 +16,21 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 )
+
+// The linger of a producer without a rate, unless the flag sets another.
+const saturatedLinger = 5 * time.Millisecond
 
 // Options holds the flags of all modes.
 type Options struct {
-	servers    []string
+	connection []kgo.Opt
 	topic      string
 	partitions int
 	size       int
+	values     []Value
+	codec      kgo.CompressionCodec
 	clients    int
 	warm       time.Duration
 	duration   time.Duration
@@ -31,7 +38,10 @@ type Options struct {
 	rate       int
 	linger     time.Duration
 	commitEach bool
-	rounds     int
+	groups     int
+	// The number of records that are written before the load starts.
+	backlog int
+	rounds  int
 }
 
 // Result is one line of output.
@@ -41,6 +51,7 @@ var modes = map[string]func(Options) (Result, error){
 	"produce":      produce,
 	"consume":      consume,
 	"e2e":          endToEnd,
+	"replay":       replay,
 	"transactions": transactions,
 	"failover":     failover,
 	"create":       measureCreation,
@@ -50,7 +61,7 @@ var modes = map[string]func(Options) (Result, error){
 func main() {
 	log.SetFlags(0)
 	if len(os.Args) < 2 || modes[os.Args[1]] == nil {
-		log.Fatal("usage: kafka-load produce|consume|e2e|transactions|failover|create|delete [FLAGS]")
+		log.Fatal("usage: kafka-load produce|consume|e2e|replay|transactions|failover|create|delete [FLAGS]")
 	}
 	options, err := parseOptions(os.Args[2:])
 	if err != nil {
@@ -76,17 +87,26 @@ func parseOptions(words []string) (Options, error) {
 	flags.IntVar(&o.rate, "rate", 0, "records/s of all clients together; 0 is unlimited")
 	linger := flags.Int("linger", -1, "linger in ms; the default is 0 with a rate, and 5 without")
 	commits := flags.String("commits", "auto", "when the group commits: auto or each")
+	flags.IntVar(&o.groups, "groups", 1, "number of groups that each read all records")
+	flags.IntVar(&o.backlog, "backlog", 0, "records to write first, which a consumer then catches up on")
+	compression := flags.String("compression", "none", "none for random values, or lz4 or zstd for JSON")
+	credentials := flags.String("credentials", "", "folder with ca.pem and password, for TLS and SCRAM")
 	flags.IntVar(&o.rounds, "rounds", 5, "number of leaders to kill")
 	if err := flags.Parse(words); err != nil {
 		return o, err
 	}
-	if o.partitions < 1 || o.clients < 1 || o.size < dueBytes {
-		return o, fmt.Errorf("-partitions and -clients must be at least 1, and -size %d", dueBytes)
+	if min(o.partitions, o.clients, o.groups, o.size) < 1 {
+		return o, errors.New("-partitions, -clients, -groups and -size must be at least 1")
+	}
+	codec, isKnown := codecs[*compression]
+	isCompressed := *compression != "none"
+	if !isKnown || isCompressed && o.size < jsonBytesMin {
+		return o, fmt.Errorf("-compression must be none, or lz4 or zstd with a -size of at least %d", jsonBytesMin)
 	}
 	if *commits != "auto" && *commits != "each" {
 		return o, errors.New("-commits must be auto or each")
 	}
-	o.servers = strings.Split(*servers, ",")
+	o.codec, o.values = codec, newValues(o.size, isCompressed)
 	o.warm = time.Duration(*warm * float64(time.Second))
 	o.duration = time.Duration(*seconds * float64(time.Second))
 	o.commitEach = *commits == "each"
@@ -94,9 +114,11 @@ func parseOptions(words []string) (Options, error) {
 	case *linger >= 0:
 		o.linger = time.Duration(*linger) * time.Millisecond
 	case o.rate == 0:
-		o.linger = 5 * time.Millisecond
+		o.linger = saturatedLinger
 	}
-	return o, nil
+	var err error
+	o.connection, err = connectionSettings(strings.Split(*servers, ","), *credentials)
+	return o, err
 }
 
 // emit prints one line for the harness.

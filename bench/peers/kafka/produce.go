@@ -30,7 +30,7 @@ func produce(o Options) (Result, error) {
 	if err := load(o.duration); err != nil {
 		return nil, err
 	}
-	result, err := tally.summarize(o.size)
+	result, err := tally.summarize(o.size, 1)
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"hash/crc32"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -15,34 +14,28 @@ import (
 const (
 	// The bytes that a producer may have without an ack, as with Tidelog's own client.
 	bufferBytes = 32 << 20
-	// The number of distinct values.
-	valueCount = 64
 	// Records are due in ticks of this length. A timer for each record would measure the timer.
 	tick = time.Millisecond
 	// A producer gives up once it is behind schedule by this multiple of the load's duration.
 	lateFactorMax = 2
 )
 
-// Producer sends keyed records with random values, each to the next partition. A partitioner would
+// Producer sends keyed records, each to the next partition. A partitioner would
 // spread many keys in the same way. One goroutine at a time may use a Producer.
 type Producer struct {
 	*kgo.Client
 	options Options
-	values  [valueCount][]byte
-	crcs    [valueCount]uint32
 	sent    int
 }
 
 // newProducer keeps franz-go's defaults of acks=all, idempotence and batches of up to 1 MB.
 func newProducer(o Options, extra ...kgo.Opt) (*Producer, error) {
-	client, err := kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(o.servers...),
+	client, err := connect(o, append([]kgo.Opt{
 		kgo.DefaultProduceTopic(o.topic),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerLinger(o.linger),
 		kgo.MaxBufferedRecords(max(1, bufferBytes/o.size)),
-		// The values are random, so compression would only cost CPU time.
-		kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.ProducerBatchCompression(o.codec),
 		// With the default of 5 s, the client and not the cluster would decide how long a failover
 		// takes. This is the retry backoff of the Java client.
 		kgo.MetadataMinAge(100 * time.Millisecond),
@@ -50,15 +43,7 @@ func newProducer(o Options, extra ...kgo.Opt) (*Producer, error) {
 		// A Kafka broker can learn of a new topic later than the default of 4 retries allows.
 		kgo.UnknownTopicRetries(300),
 	}, extra...)...)
-	producer := &Producer{Client: client, options: o}
-	random := rand.NewChaCha8([32]byte{})
-	for index := range producer.values {
-		producer.values[index] = make([]byte, o.size)
-		// This source never fails.
-		_, _ = random.Read(producer.values[index])
-		producer.crcs[index] = crc32.ChecksumIEEE(producer.values[index])
-	}
-	return producer, err
+	return &Producer{Client: client, options: o}, err
 }
 
 // connectProducers returns producers that have their connections and producer ids.
@@ -75,11 +60,12 @@ func connectProducers(o Options, tally *Tally) ([]*Producer, error) {
 // next returns the next record, and the CRC of its value.
 func (p *Producer) next() (*kgo.Record, uint32) {
 	p.sent++
+	value := p.options.values[p.sent%len(p.options.values)]
 	return &kgo.Record{
 		Partition: int32(p.sent % p.options.partitions),
 		Key:       binary.BigEndian.AppendUint64(nil, uint64(p.sent)),
-		Value:     p.values[p.sent%valueCount],
-	}, p.crcs[p.sent%valueCount]
+		Value:     value.bytes,
+	}, value.crc
 }
 
 // send sends the next record, and blocks only while the buffer is full.

@@ -66,12 +66,14 @@ func (t *Tally) completed() int {
 	return len(t.latencies)
 }
 
-// summarize reports the operations since the start. Rates count until the last one completed.
-func (t *Tally) summarize(valueBytes int) (Result, error) {
+// summarize reports the operations since the start. Rates count until the last one completed. Each
+// record takes as many operations as it has readers, or one if only its ack counts.
+func (t *Tally) summarize(valueBytes, operationsPerRecord int) (Result, error) {
 	cpu := ownCPUTime() - t.cpuBefore
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
-	records := len(t.latencies)
+	operations := len(t.latencies)
+	records := operations / operationsPerRecord
 	if records == 0 {
 		return nil, fmt.Errorf("nothing was acked, and %d attempts failed: %s", t.failed, t.failure)
 	}
@@ -80,7 +82,7 @@ func (t *Tally) summarize(valueBytes int) (Result, error) {
 	result["client_cpu_us"] = float64(cpu.Microseconds()) / float64(records)
 	slices.Sort(t.latencies)
 	for key, permille := range map[string]int{"p50": 500, "p99": 990, "p999": 999, "max": 1000} {
-		result[key+"_ms"] = t.latencies[min(records*permille/1000, records-1)].Seconds() * 1000
+		result[key+"_ms"] = t.latencies[min(operations*permille/1000, operations-1)].Seconds() * 1000
 	}
 	return result, nil
 }

@@ -27,10 +27,11 @@ type Topic struct {
 
 func openTopic(o Options) (*Topic, error) {
 	// The client answers metadata requests from a cache, which must not hide a change for long.
-	admin, err := kadm.NewOptClient(kgo.SeedBrokers(o.servers...), kgo.MetadataMinAge(pollInterval))
+	client, err := connect(o, kgo.MetadataMinAge(pollInterval))
 	if err != nil {
 		return nil, err
 	}
+	admin := kadm.NewClient(client)
 	admin.SetTimeoutMillis(int32(waitTimeout.Milliseconds()))
 	return &Topic{admin, o.topic, o.partitions}, nil
 }
@@ -74,6 +75,17 @@ func (t *Topic) awaitInSync() (partitions kadm.PartitionDetails, err error) {
 		return nil
 	})
 	return partitions, err
+}
+
+// listEnds returns the end offsets of all partitions.
+func (t *Topic) listEnds() (ends kadm.ListedOffsets, err error) {
+	err = retry("list the end offsets", func(ctx context.Context) (err error) {
+		if ends, err = t.admin.ListEndOffsets(ctx, t.name); err != nil {
+			return err
+		}
+		return ends.Error()
+	})
+	return ends, err
 }
 
 // sumLeaderEpochs returns a number that each election increases.

@@ -47,7 +47,7 @@ func transactions(o Options) (Result, error) {
 	if err := load(o.duration); err != nil {
 		return nil, err
 	}
-	return tally.summarize(2 * o.size)
+	return tally.summarize(2*o.size, 1)
 }
 
 // transact commits one record to each of the next two partitions.

@@ -2,18 +2,21 @@
 
 from .kafka import Kafka
 from .nats import Nats
+from .queues import RabbitMq, TidelogAmqp
 from .tidelog import (Tidelog, TidelogBaseline, TidelogKafka, TidelogKafkaBaseline,
                       TidelogReplicated, TidelogRetention, TidelogSlowDisk)
 
 REFERENCE = "tidelog"
 
 NAMES = ("tidelog", "tidelog-replicated", "tidelog-retention", "tidelog-slow-disk", "nats",
-         "nats-always", "nats-batched", "tidelog-kafka", "kafka", "kafka-flush")
+         "nats-always", "nats-batched", "tidelog-kafka", "kafka", "kafka-flush", "tidelog-amqp",
+         "rabbitmq")
 
 
 def reference(names):
-    """The system that ratios refer to: `tidelog`, or `tidelog-kafka` in a run without it."""
-    return REFERENCE if REFERENCE in names else TidelogKafka.name
+    """The system that ratios refer to: `tidelog`, or else Tidelog with another protocol's clients."""
+    ours = (REFERENCE, TidelogKafka.name, TidelogAmqp.name)
+    return next((name for name in ours if name in names), TidelogKafka.name)
 
 
 def contenders(names, options):
@@ -29,6 +32,8 @@ def contenders(names, options):
         "tidelog-kafka": lambda: TidelogKafka(options),
         "kafka": lambda: Kafka("kafka", options),
         "kafka-flush": lambda: Kafka("kafka-flush", options, flush=True),
+        "tidelog-amqp": lambda: TidelogAmqp(options),
+        "rabbitmq": lambda: RabbitMq(options),
     }
     chosen = [known[name]() for name in names]
     if not options.baseline:

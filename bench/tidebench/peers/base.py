@@ -125,10 +125,7 @@ class PeerCluster(Cluster):
                  *self.produce_flags, *self.workload_flags(workload)]
         if workload.commits:
             flags += ["--commits", workload.commits]
-        mode = "e2e" if workload.commits else "produce"
-        if workload.is_transactional:
-            mode = "transactions"
-        return self.run_load(mode, "load", seconds * 3, flags, lambda _: on_start())
+        return self.run_load(workload.mode, "load", seconds * 3, flags, lambda _: on_start())
 
     def workload_flags(self, workload: Workload) -> list[object]:
         """The client settings that suit a workload."""

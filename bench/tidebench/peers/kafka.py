@@ -3,6 +3,7 @@
 import base64
 import os
 
+from ..credentials import USER
 from ..processes import Process, free_ports, run_tool
 from ..workloads import WORKLOADS
 from .base import BROKERS, Contender, started
@@ -29,6 +30,23 @@ transaction.state.log.replication.factor=3
 auto.create.topics.enable=false
 log.segment.delete.delay.ms=500
 {flush}"""
+
+# Later keys replace earlier ones. Brokers use mutual TLS with each other, as Tidelog's do.
+SECURED = """\
+listeners=SASL_SSL://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller},SSL://127.0.0.1:{peer}
+advertised.listeners=SASL_SSL://127.0.0.1:{client},SSL://127.0.0.1:{peer}
+listener.security.protocol.map=SASL_SSL:SASL_SSL,SSL:SSL,CONTROLLER:SSL
+inter.broker.listener.name=SSL
+listener.name.ssl.ssl.client.auth=required
+listener.name.controller.ssl.client.auth=required
+ssl.keystore.type=PEM
+ssl.keystore.location={identity}
+ssl.truststore.type=PEM
+ssl.truststore.location={ca}
+sasl.enabled.mechanisms=SCRAM-SHA-512
+listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=\
+org.apache.kafka.common.security.scram.ScramLoginModule required;
+"""
 
 # What Kafka's own start script gives a broker.
 JVM = (
@@ -69,21 +87,21 @@ class Kafka(Contender):
         java = run_tool(["java", "--version"], 20).splitlines()[0]
         return f"{VERSION}, {java}; {build_load(self.cache)}"
 
-    def start(self, data):
-        cluster = KafkaCluster(data, self.cache, self.flush)
+    def start(self, data, is_secured: bool = False):
+        cluster = KafkaCluster(data, self.cache, self.flush, is_secured)
         return started(cluster, cluster.start_all)
 
 
 class KafkaCluster(KafkaProtocolCluster):
     """Three Kafka brokers."""
 
-    def __init__(self, data, cache, flush):
+    def __init__(self, data, cache, flush, is_secured: bool = False):
         jars = f"{cache}/kafka-{VERSION}/*"
-        super().__init__(data, cache)
+        super().__init__(data, cache, is_secured)
         self.jars = jars
-        ports = free_ports(2 * BROKERS)
+        ports = free_ports(3 * BROKERS)
         self.ports = {str(id): ports[id - 1] for id in range(1, BROKERS + 1)}
-        controllers = ports[BROKERS:]
+        controllers, peers = ports[BROKERS:2 * BROKERS], ports[2 * BROKERS:]
         self.addresses = [f"127.0.0.1:{port}" for port in self.ports.values()]
         voters = [f"{id}@127.0.0.1:{port}" for id, port in enumerate(controllers, 1)]
         for id, port in enumerate(self.ports.values(), 1):
@@ -92,6 +110,10 @@ class KafkaCluster(KafkaProtocolCluster):
                 logs=data / f"broker{id}",
                 flush="log.flush.interval.messages=1\n" if flush else "",
             )
+            if self.credentials:
+                config += SECURED.format(
+                    client=port, controller=controllers[id - 1], peer=peers[id - 1],
+                    identity=self.credentials.identity(id), ca=self.credentials.ca)
             (data / f"{id}.properties").write_text(config)
         text = (data / "1.properties").read_text().replace(str(data), "DATA")
         self.settings = {"1.properties": text, "java": " ".join(JVM)}
@@ -99,9 +121,13 @@ class KafkaCluster(KafkaProtocolCluster):
     def start_all(self):
         """Formats the directories, starts all brokers and waits until they listen."""
         cluster_id = base64.urlsafe_b64encode(os.urandom(16)).decode().rstrip("=").replace("-", "A")
+        users = []
+        if self.credentials:
+            password = self.credentials.password_file.read_text()
+            users = ["--add-scram", f"SCRAM-SHA-512=[name={USER},password={password}]"]
         for name in self.ports:
             run_tool(["java", "-cp", self.jars, "kafka.tools.StorageTool", "format",
-                      "-t", cluster_id, "-c", self.data / f"{name}.properties"], 60)
+                      "-t", cluster_id, "-c", self.data / f"{name}.properties", *users], 60)
         for name in self.ports:
             self.start_server(name)
         for name, port in self.ports.items():

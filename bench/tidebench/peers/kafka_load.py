@@ -6,14 +6,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from ..credentials import Credentials
 from ..processes import cpu_seconds, run_tool
 from ..workloads import Workload
-from .base import PeerCluster
+from .base import BROKERS, PeerCluster
 
 LOAD = Path(__file__).resolve().parents[2] / "peers" / "kafka"
 CLIENT = (
-    "franz-go with acks=all, idempotence, 8-byte keys, no compression, a linger of 5 ms (0 for "
-    "latencies), 32 MiB of unacked records per producer, and 100 ms between retries"
+    "franz-go with acks=all, idempotence, 8-byte keys, no compression of random values, a linger "
+    "of 5 ms (0 for latencies), 32 MiB of unacked records per producer, and 100 ms between retries"
 )
 BUILD_WITHIN_S = 900
 # A cluster is idle once its brokers together use less than this share of a core for a second.
@@ -35,13 +36,15 @@ class KafkaProtocolCluster(PeerCluster):
 
     warm_s = 2
 
-    def __init__(self, data: Path, cache: Path) -> None:
+    def __init__(self, data: Path, cache: Path, is_secured: bool = False) -> None:
         super().__init__(data, [cache / "bin" / "kafka-load"])  # type: ignore[no-untyped-call]
         self.turn = 0
         self.topics: set[str] = set()
+        self.credentials = Credentials.create(data / "tls", BROKERS) if is_secured else None
+        self.login: list[object] = ["--credentials", data / "tls"] if is_secured else []
 
     def workload_flags(self, workload: Workload) -> list[object]:
-        return ["--linger", workload.linger_ms]
+        return ["--linger", workload.linger_ms, *workload.kafka_flags()]
 
     def run_load(
         self,
@@ -54,14 +57,14 @@ class KafkaProtocolCluster(PeerCluster):
         topic = f"{topic}-{self.turn}"
         self.topics.add(topic)
         warm_s = LONG_WARM_S.get(mode, self.warm_s)
-        seconds, flags = seconds + warm_s, [*flags, "--warm", warm_s]
+        seconds, flags = seconds + warm_s, [*flags, *self.login, "--warm", warm_s]
         return super().run_load(mode, topic, seconds, flags, on_event)  # type: ignore[no-untyped-call]
 
     def clean(self) -> None:
         """Deletes this turn's topics. The next system must not pay for that, so this waits."""
         self.turn += 1
         while self.topics:
-            super().run_load("delete", self.topics.pop(), 0, [])  # type: ignore[no-untyped-call]
+            super().run_load("delete", self.topics.pop(), 0, self.login)  # type: ignore[no-untyped-call]
         deadline = time.monotonic() + IDLE_WITHIN_S
         while self.busy_cores() >= IDLE_CORES and time.monotonic() < deadline:
             continue

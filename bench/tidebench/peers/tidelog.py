@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from ..credentials import USER
 from ..processes import POLL_S, Failed, Process, free_ports, run_tool
 from ..workloads import PLAIN_WORKLOADS, PRODUCE_WORKLOADS, WORKLOADS, Workload
 from .base import BROKERS, PARTITIONS, ROUND_MAX_S, Cluster, Contender, Missing, started
@@ -38,6 +39,20 @@ client.bind = "127.0.0.1:{client}"
 internal.bind = "127.0.0.1:{internal}"
 http.bind = "127.0.0.1:{http}"
 kafka.bind = "127.0.0.1:{kafka}"
+"""
+# Continues the section `listener`. The load's user needs no ACLs, as in a Kafka without an authorizer.
+SECURED_CONFIG = """\
+internal.tls = {{ mode = "require", cert = {identity}, key = {identity}, client_ca = {ca} }}
+
+[tls]
+mode = "require"
+cert = {identity}
+key = {identity}
+
+[security]
+authorization = "enforce"
+admin_token_sha256 = ["{token_hash}"]
+admins = ["User:{user}"]
 """
 
 
@@ -144,8 +159,8 @@ class TidelogKafka(Contender):
     def prepare(self):
         return f"{self.tidelog.prepare()}; {build_load(self.cache)}"
 
-    def start(self, data):
-        cluster = TidelogKafkaCluster(self.tidelog.program, data, self.cache)
+    def start(self, data, is_secured: bool = False):
+        cluster = TidelogKafkaCluster(self.tidelog.program, data, self.cache, is_secured)
         return started(cluster, cluster.start_all)
 
 
@@ -163,9 +178,14 @@ class TidelogKafkaBaseline(TidelogKafka):
 class TidelogKafkaCluster(KafkaProtocolCluster):
     """Three `tidelog server` processes. `tidelog dev` would not restart a killed broker."""
 
-    def __init__(self, program, data, cache):
-        super().__init__(data, cache)
+    def __init__(self, program, data, cache, is_secured: bool = False):
+        super().__init__(data, cache, is_secured)
         self.program = program
+        self.admin = []
+        if self.credentials:
+            printed = run_tool([program, "security", "admin-token", data / "token"], START_WITHIN_S)
+            token_hash = re.findall(r"[0-9a-f]{64}", printed)[0]
+            self.admin = ["--tls-ca", self.credentials.ca, "--token-file", data / "token"]
         free = iter(free_ports(4 * BROKERS))
         # The load names the broker to kill by its id.
         self.ports = {
@@ -178,6 +198,11 @@ class TidelogKafkaCluster(KafkaProtocolCluster):
             data_dir = json.dumps(str(data / f"broker{id}"), ensure_ascii=False)
             config = KAFKA_CONFIG.format(
                 id=id, data_dir=data_dir, initial_brokers=json.dumps(initial), **ports)
+            if self.credentials:
+                identity, ca = (json.dumps(str(path), ensure_ascii=False)
+                                for path in (self.credentials.identity(id), self.credentials.ca))
+                config += SECURED_CONFIG.format(
+                    identity=identity, ca=ca, token_hash=token_hash, user=USER)
             (data / f"{id}.toml").write_text(config)
         self.settings = {"1.toml": (data / "1.toml").read_text().replace(str(data), "DATA")}
 
@@ -188,8 +213,11 @@ class TidelogKafkaCluster(KafkaProtocolCluster):
         for name, ports in self.ports.items():
             self.servers[name].wait_port(ports["kafka"], START_WITHIN_S)
         bootstrap = ",".join(f"127.0.0.1:{ports['client']}" for ports in self.ports.values())
-        run_tool([self.program, "cluster", "health", "--exit-when-healthy", "-b", bootstrap],
-                 START_WITHIN_S)
+        flags = ["-b", bootstrap, *self.admin]
+        run_tool([self.program, "cluster", "health", "--exit-when-healthy", *flags], START_WITHIN_S)
+        if self.credentials:
+            password = ["--new-password-file", self.credentials.password_file]
+            run_tool([self.program, "user", "create", USER, *password, *flags], START_WITHIN_S)
 
     def server_command(self, name: str) -> list[str | Path]:
         return [self.program, "server", "-c", self.data / f"{name}.toml"]
