@@ -1,5 +1,6 @@
 """What a mirror does when something happens to its Apache Kafka source."""
 
+import os
 from contextlib import contextmanager
 
 import pytest
@@ -146,22 +147,28 @@ def test_empty_fetches_below_the_high_watermark_are_reported(kafka, site):
     control.run("delete")
 
 
-@pytest.mark.parametrize(("position", "cause"), [(100, "CRC"), (16, "record format 1")])
-def test_a_corrupt_or_old_batch_is_named_and_copied_after_its_repair(kafka, site, position, cause):
+def corrupt(batch):
+    return batch[:100] + bytes([batch[100] ^ 3]) + batch[101:]
+
+
+def as_format_1(batch):
+    # Format 1 has its compression codec where format 2 has the first byte of its CRC. With a codec
+    # there, Kafka would refuse the fetch itself.
+    return batch[:16] + bytes([1, 0]) + batch[18:]
+
+
+@pytest.mark.parametrize(("damage", "cause"), [(corrupt, "CRC"), (as_format_1, "record format 1")])
+def test_a_corrupt_or_old_batch_is_named_and_copied_after_its_repair(kafka, site, damage, cause):
     with mirrored(kafka, site) as (mirror, topic), kafka.segment(topic).open("r+b", 0) as file:
-        position += len(file.read())
-
-        def flip():
-            file.seek(position)
-            file.write(bytes([kafka.segment(topic).read_bytes()[position] ^ 3]))
-
+        position = len(file.read())
         mirror.pause()
         kafka.rdkafka.produce(topic, numbered(1, start=10))
-        flip()
+        batch = file.read()
+        os.pwrite(file.fileno(), damage(batch), position)
         mirror.run("resume")
         mirror.wait_for_problem(topic, "stopped", "batch at offset 10")
         mirror.wait_for_problem(topic, "stopped", cause)
-        flip()
+        os.pwrite(file.fileno(), batch, position)
         mirror.run("resume")
         mirror.wait_for_end(topic, 11)
 
