@@ -13,7 +13,8 @@ use super::args::{FailoverArgs, PromoteArgs, Selection};
 use super::status::{add_partitions, omissions_json, topics_json};
 use crate::terminal::{Failure, Globals, Page, Waiting, confirm, note_differences, plural, warn};
 
-/// How long a promotion is only polled. It may not have made its source read-only yet.
+/// How often a waiting promotion is requested again. Dry runs are not enough, because the first
+/// request may have failed to make the source read-only.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Prints the results of one command, and each warning once.

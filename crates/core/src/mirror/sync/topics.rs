@@ -19,7 +19,8 @@ use crate::mirror::link::{Link, propose};
 use crate::mirror::source::{Layout, check};
 use crate::mirror::{ledger, status};
 
-/// The configs of a new copy whose source hides its own.
+/// The configs of a new copy if the source denies `DescribeConfigs`. They keep every record, because
+/// this cluster's defaults could remove records that the source keeps.
 const KEEP_ALL: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 

@@ -56,11 +56,13 @@ pub enum MirrorChange {
     DropQueue(QueueId),
     /// Notes that a copy has had a queue at the source, which may have finished its records.
     MarkUsed(TopicId),
-    /// Before a rejoin: adds to the security entries that the next `Put` for this source treats as copied.
+    /// Records the users, tokens, quotas and ACLs that this cluster shares with a source that it is
+    /// about to rejoin. The next `Put` for that source treats them as copies, so the mirror may
+    /// change or delete them. A long list takes several commands.
     Inherit {
         /// The id of the source.
         source_cluster: String,
-        /// Whether to discard the earlier entries.
+        /// Whether this command starts the list, and discards that of an earlier attempt.
         is_first: bool,
         /// The entries.
         changes: Vec<SecurityChange>,
