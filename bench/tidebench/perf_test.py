@@ -8,10 +8,10 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from .processes import Failed, Process, cpu_seconds, run_tool
+from .maven import fetch_jars
+from .processes import Failed, Process, cpu_seconds
 
 POM = Path(__file__).resolve().parents[1] / "peers" / "amqp" / "pom.xml"
-COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 VERSION = "2.22.1"
 CLIENT = (
     "PerfTest with one quorum queue, one publisher with 500 unconfirmed messages, and one consumer "
@@ -20,7 +20,6 @@ CLIENT = (
 FLAGS = ("--quorum-queue", "--queue", "load", "--size", 1024, "--confirm", 500, "--qos", 500)
 # PerfTest runs on a JVM, which compiles for most of this time.
 WARM_S = 25
-FETCH_WITHIN_S = 900
 LINE_WITHIN_S = 60
 REPORT = re.compile(
     r"confirmed: (\d+) msg/s.*received: (\d+) msg/s.*consumer latency: \d+/(\d+)/\d+/\d+/(\d+)"
@@ -39,9 +38,7 @@ class Second:
 
 def fetch(cache: Path) -> str:
     """Downloads PerfTest once, and returns its name and version."""
-    if not (_jars(cache) / f"perf-test-{VERSION}.jar").exists():
-        command = ["mvn", "-q", "-B", "-f", POM, COPY, f"-DoutputDirectory={_jars(cache)}"]
-        run_tool(command, FETCH_WITHIN_S)
+    fetch_jars(POM, _jars(cache) / f"perf-test-{VERSION}.jar")
     return f"PerfTest {VERSION}"
 
 

@@ -13,11 +13,17 @@ import (
 // Backlog is the records that a topic has before its load starts.
 type Backlog struct {
 	options Options
+	topic   *Topic
 	ends    kadm.ListedOffsets
 }
 
-// writeBacklog writes as many records as the options ask for, which may be none.
-func writeBacklog(o Options, topic *Topic) (*Backlog, error) {
+// writeBacklog creates the topic, and writes as many records as the options ask for, which may be
+// none.
+func writeBacklog(o Options) (*Backlog, error) {
+	topic, err := createTopic(o)
+	if err != nil {
+		return nil, err
+	}
 	// A backlog has the large batches of a producer that was not limited to a rate.
 	producer, err := newProducer(o, kgo.ProducerLinger(saturatedLinger))
 	if err != nil {
@@ -35,7 +41,7 @@ func writeBacklog(o Options, topic *Topic) (*Backlog, error) {
 		return nil, fmt.Errorf("only %d of the backlog's %d records were acked", acked, o.backlog)
 	}
 	ends, err := topic.listEnds()
-	return &Backlog{o, ends}, err
+	return &Backlog{o, topic, ends}, err
 }
 
 // read reads the whole backlog with a new consumer.
@@ -46,9 +52,9 @@ func (b *Backlog) read() error {
 }
 
 // skip makes a new group start after the backlog.
-func (b *Backlog) skip(topic *Topic, group string) error {
+func (b *Backlog) skip(group string) error {
 	return retry("commit the offsets of "+group, func(ctx context.Context) error {
-		return topic.admin.CommitAllOffsets(ctx, group, b.ends.Offsets())
+		return b.topic.admin.CommitAllOffsets(ctx, group, b.ends.Offsets())
 	})
 }
 
@@ -57,11 +63,7 @@ func replay(o Options) (Result, error) {
 	if o.backlog == 0 {
 		return nil, errors.New("replay needs -backlog")
 	}
-	topic, err := createTopic(o)
-	if err != nil {
-		return nil, err
-	}
-	backlog, err := writeBacklog(o, topic)
+	backlog, err := writeBacklog(o)
 	if err != nil {
 		return nil, err
 	}

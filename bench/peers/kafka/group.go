@@ -14,11 +14,7 @@ import (
 // endToEnd measures the time from a record's scheduled send until each consumer group receives it.
 // With a backlog, another consumer reads that from its start during the measurement.
 func endToEnd(o Options) (Result, error) {
-	topic, err := createTopic(o)
-	if err != nil {
-		return nil, err
-	}
-	backlog, err := writeBacklog(o, topic)
+	backlog, err := writeBacklog(o)
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +29,7 @@ func endToEnd(o Options) (Result, error) {
 	members := make([]*kgo.Client, o.groups)
 	err = inParallel(o.groups, func(number int) (err error) {
 		group := fmt.Sprintf("%s-%d", o.topic, number)
-		if err := backlog.skip(topic, group); err != nil {
+		if err := backlog.skip(group); err != nil {
 			return err
 		}
 		members[number], err = join(o, group)

@@ -4,14 +4,13 @@ import base64
 import os
 
 from ..credentials import USER
+from ..maven import fetch_jars
 from ..processes import Process, free_ports, run_tool
 from ..workloads import WORKLOADS
 from .base import BROKERS, Contender, started
 from .kafka_load import CLIENT, LOAD, KafkaProtocolCluster, build_load
 
 VERSION = "4.4.0"
-COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
-FETCH_WITHIN_S = 900
 START_WITHIN_S = 60
 
 # Without the shorter delay, the files of a finished load would be deleted in another system's turn.
@@ -81,9 +80,7 @@ class Kafka(Contender):
 
     def prepare(self):
         jars = self.cache / f"kafka-{VERSION}"
-        if not (jars / f"kafka_2.13-{VERSION}.jar").exists():
-            run_tool(["mvn", "-q", "-B", "-f", LOAD / "pom.xml", COPY, f"-DoutputDirectory={jars}"],
-                     FETCH_WITHIN_S)
+        fetch_jars(LOAD / "pom.xml", jars / f"kafka_2.13-{VERSION}.jar")
         java = run_tool(["java", "--version"], 20).splitlines()[0]
         return f"{VERSION}, {java}; {build_load(self.cache)}"
 

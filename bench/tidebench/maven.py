@@ -1,0 +1,15 @@
+"""Downloads the jars of a peer or a load generator."""
+
+from pathlib import Path
+
+from .processes import run_tool
+
+COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+FETCH_WITHIN_S = 900
+
+
+def fetch_jars(pom: Path, main_jar: Path) -> None:
+    """Copies the dependencies of `pom` to the folder of `main_jar`, unless that jar exists."""
+    if not main_jar.exists():
+        command = ["mvn", "-q", "-B", "-f", pom, COPY, f"-DoutputDirectory={main_jar.parent}"]
+        run_tool(command, FETCH_WITHIN_S)
