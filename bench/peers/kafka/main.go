@@ -42,6 +42,8 @@ type Options struct {
 	// The number of records that are written before the load starts.
 	backlog int
 	rounds  int
+	// If set, produce lists the periods in which acks took longer.
+	stallMin time.Duration
 }
 
 // Result is one line of output.
@@ -92,6 +94,7 @@ func parseOptions(words []string) (Options, error) {
 	compression := flags.String("compression", "none", "none for random values, or lz4 or zstd for JSON")
 	credentials := flags.String("credentials", "", "folder with ca.pem and password, for TLS and SCRAM")
 	flags.IntVar(&o.rounds, "rounds", 5, "number of leaders to kill")
+	stallMs := flags.Int("stall-ms", 0, "list the periods in which acks took longer than this")
 	if err := flags.Parse(words); err != nil {
 		return o, err
 	}
@@ -109,6 +112,7 @@ func parseOptions(words []string) (Options, error) {
 	o.codec, o.values = codec, newValues(o.size, isCompressed)
 	o.warm = time.Duration(*warm * float64(time.Second))
 	o.duration = time.Duration(*seconds * float64(time.Second))
+	o.stallMin = time.Duration(*stallMs) * time.Millisecond
 	o.commitEach = *commits == "each"
 	switch {
 	case *linger >= 0:

@@ -9,6 +9,7 @@ func produce(o Options) (Result, error) {
 		return nil, err
 	}
 	tally := newTally(o.partitions)
+	tally.stallMin = o.stallMin
 	producers, err := connectProducers(o, tally)
 	if err != nil {
 		return nil, err

@@ -19,7 +19,13 @@ type Tally struct {
 	failure      string
 	began, ended time.Time
 	cpuBefore    time.Duration
+	// If stallMin is set, the periods in which an operation that took longer was waiting.
+	stallMin time.Duration
+	stalls   []Stall
 }
+
+// Stall is the start and the end of a period, in Unix seconds.
+type Stall [2]float64
 
 func newTally(partitions int) *Tally {
 	return &Tally{
@@ -36,7 +42,7 @@ func (t *Tally) start() {
 	emit(Result{"event": "start"})
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
-	t.latencies, t.failed = t.latencies[:0], 0
+	t.latencies, t.stalls, t.failed = t.latencies[:0], []Stall{}, 0
 	t.began, t.cpuBefore = time.Now(), ownCPUTime()
 }
 
@@ -58,6 +64,17 @@ func (t *Tally) complete(due time.Time, err error) {
 		return
 	}
 	t.latencies, t.ended = append(t.latencies, now.Sub(due)), now
+	if t.stallMin > 0 && now.Sub(due) > t.stallMin {
+		t.addStall(Stall{float64(due.UnixMicro()) / 1e6, float64(now.UnixMicro()) / 1e6})
+	}
+}
+
+// addStall adds a period that has just ended, and merges it with those that it overlaps.
+func (t *Tally) addStall(stall Stall) {
+	for last := len(t.stalls) - 1; last >= 0 && t.stalls[last][1] >= stall[0]; last-- {
+		stall[0], t.stalls = min(stall[0], t.stalls[last][0]), t.stalls[:last]
+	}
+	t.stalls = append(t.stalls, stall)
 }
 
 func (t *Tally) completed() int {
@@ -80,6 +97,9 @@ func (t *Tally) summarize(valueBytes, operationsPerRecord int) (Result, error) {
 	result := throughput(records, valueBytes, t.ended.Sub(t.began))
 	result["failed"], result["reason"] = t.failed, t.failure
 	result["client_cpu_us"] = float64(cpu.Microseconds()) / float64(records)
+	if t.stallMin > 0 {
+		result["stalls"] = t.stalls
+	}
 	slices.Sort(t.latencies)
 	for key, permille := range map[string]int{"p50": 500, "p99": 990, "p999": 999, "max": 1000} {
 		result[key+"_ms"] = t.latencies[min(operations*permille/1000, operations-1)].Seconds() * 1000
