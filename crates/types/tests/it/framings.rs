@@ -3,7 +3,7 @@
 
 #![cfg(all(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd"))]
 
-use std::io::Write;
+use std::io::{Read, Write};
 
 use bytes::Bytes;
 use lz4::liblz4::BlockChecksum::{BlockChecksumEnabled, NoBlockChecksum};
@@ -159,4 +159,41 @@ fn a_stored_lz4_batch_without_an_end_mark_stays_readable() {
     let stored = sealed(whole[..whole.len() - 4].to_vec());
     assert!(batch::validate(stored.clone(), &RULES).is_err());
     assert_eq!(read(&stored, 1 << 20).unwrap().len(), samples.len());
+}
+
+/// Decodes one frame with the reference implementation.
+fn reference_lz4(frame: &[u8]) -> Option<Vec<u8>> {
+    let mut decoder = lz4::Decoder::new(frame).ok()?;
+    let mut content = Vec::new();
+    decoder.read_to_end(&mut content).ok()?;
+    decoder.finish().1.ok().map(|()| content)
+}
+
+#[test]
+fn an_lz4_frame_with_a_flipped_bit_is_accepted_only_if_the_reference_reads_the_same_records() {
+    let plain = build(&samples()[..2], Codec::None, None);
+    let records = &plain[HEADER_BYTES..];
+    let is_checked = |(name, ..): &(String, Codec, Vec<u8>)| name.ends_with("with checksums");
+    for (name, codec, frame) in framings(records).into_iter().filter(is_checked) {
+        for bit in 0..frame.len() * 8 {
+            let mut damaged = frame.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            if batch::validate(with_block(&plain, codec, &damaged), &RULES).is_ok() {
+                assert_eq!(reference_lz4(&damaged).as_deref(), Some(records), "{name}, bit {bit}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_zstd_batch_is_not_affected_by_the_batches_before_it() {
+    let samples = samples();
+    let plain = build(&samples, Codec::None, None);
+    let frame = zstd_stream(&plain[HEADER_BYTES..], 3, 18);
+    let whole = with_block(&plain, Codec::Zstd, &frame);
+    for cut in (1..frame.len()).step_by(97) {
+        assert!(read(&with_block(&plain, Codec::Zstd, &frame[..cut]), 1 << 20).is_err());
+        assert!(read(&whole, 100_000).is_err());
+        assert_eq!(read(&whole, 1 << 20).unwrap().len(), samples.len());
+    }
 }

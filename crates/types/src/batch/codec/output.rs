@@ -41,12 +41,38 @@ impl Output {
     }
 
     /// Appends `bytes` zeros for the caller to overwrite.
-    #[cfg(feature = "snappy")]
+    #[cfg(any(feature = "snappy", feature = "lz4"))]
     pub(super) fn grow(&mut self, bytes: usize) -> io::Result<&mut [u8]> {
         let start = self.bytes.len();
         self.check_size(start.saturating_add(bytes))?;
         self.bytes.resize(start + bytes, 0);
         Ok(&mut self.bytes[start..])
+    }
+
+    /// The output so far.
+    #[cfg(feature = "lz4")]
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Calls `decode` with the output so far and up to `room` bytes to overwrite. It returns how
+    /// many it has used, or `None` if it needs more. Returns whether they were enough.
+    #[cfg(feature = "lz4")]
+    pub(super) fn try_append(
+        &mut self,
+        room: usize,
+        decode: impl FnOnce(&[u8], &mut [u8]) -> io::Result<Option<usize>>,
+    ) -> io::Result<bool> {
+        let start = self.bytes.len();
+        let end = self.bytes_max.min(start + room);
+        self.bytes.resize(end, 0);
+        let (earlier, room) = self.bytes.split_at_mut(start);
+        let used = decode(earlier, room)?;
+        self.bytes.truncate(start + used.unwrap_or(0));
+        if used.is_none() {
+            self.check_size(end + 1)?;
+        }
+        Ok(used.is_some())
     }
 
     fn check_size(&mut self, bytes: usize) -> io::Result<()> {
