@@ -24,6 +24,11 @@ use crate::cluster::hosted::{BatchRules, Replica};
 use crate::request::task_failed;
 use crate::{Budget, Core, Limit, Reservation, limits};
 
+/// The largest batch that an async worker decompresses itself, and its largest decompressed size.
+/// Handing such a batch to another thread would cost more than validating it.
+const INLINE_COMPRESSED_BYTES_MAX: usize = 8 << 10;
+const INLINE_DECOMPRESSED_BYTES_MAX: usize = 128 << 10;
+
 /// A batch that has a memory reservation on the partition's leader, but is not validated yet.
 pub(crate) struct Reserved {
     pub(crate) cluster: Arc<Cluster>,
@@ -135,21 +140,28 @@ impl Reserved {
         })
     }
 
-    pub(crate) fn is_compressed(&self) -> bool {
-        self.codec != Codec::None
-    }
-
-    /// Validates an uncompressed batch on the calling thread.
-    pub(crate) fn validate_uncompressed(&self) -> Result<Batch, AppendError> {
-        assert!(!self.is_compressed(), "async workers never decompress");
-        Ok(batch::validate_each(self.batch.clone(), &self.rules, limits::RECORD_ERRORS_MAX)?)
+    /// Validates the batch on the calling thread. Returns `None` if decompressing it would take too
+    /// long for an async worker.
+    pub(crate) fn validate_now(&self) -> Option<Result<Batch, AppendError>> {
+        let mut rules = self.rules;
+        let is_compressed = self.codec != Codec::None;
+        if is_compressed {
+            if self.batch.len() > INLINE_COMPRESSED_BYTES_MAX {
+                return None;
+            }
+            rules.decompressed_bytes_max = INLINE_DECOMPRESSED_BYTES_MAX;
+        }
+        match batch::validate_each(self.batch.clone(), &rules, limits::RECORD_ERRORS_MAX) {
+            Err(Invalid { error: BatchError::TooLarge { .. }, .. }) if is_compressed => None,
+            validated => Some(validated.map_err(AppendError::from)),
+        }
     }
 
     /// Validates the batch, whether it is compressed or not. Fails if a compressed batch is not
     /// validated by the produce request's deadline.
     pub(crate) async fn validate(&self, core: &Core) -> Result<Batch, AppendError> {
-        if !self.is_compressed() {
-            return self.validate_uncompressed();
+        if let Some(validated) = self.validate_now() {
+            return validated;
         }
         timeout_at(self.deadline, self.validate_compressed(core)).await.unwrap_or_else(|_| {
             let message = "the batch timed out while it waited to be decompressed and validated";

@@ -67,12 +67,10 @@ impl Admission {
 
     /// Like [`Admission::prepare`], but returns `None` if that would have to wait.
     pub(super) fn prepare_now(&self) -> Option<Result<Prepared, AppendError>> {
-        let reserved = &self.reserved;
-        let must_wait = reserved.is_compressed()
-            || reserved.content.is_some()
-            || self.opening_producer().is_some();
-        (!must_wait)
-            .then(|| reserved.validate_uncompressed().map(|batch| Prepared { batch, number: None }))
+        if self.reserved.content.is_some() || self.opening_producer().is_some() {
+            return None;
+        }
+        Some(self.reserved.validate_now()?.map(|batch| Prepared { batch, number: None }))
     }
 
     pub(super) fn enqueue(

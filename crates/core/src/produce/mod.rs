@@ -18,6 +18,7 @@ use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use tidelog_proto::v1::{Appended, Error, InitProducerRequest, InitProducerResponse};
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch};
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, Sleep, sleep};
 
 use self::admission::Admission;
@@ -122,6 +123,8 @@ impl Appender {
     ) -> BoxFuture<'static, Result<Ack, AppendError>> {
         let mut backoff = limits::Backoff::default();
         loop {
+            // One request can have thousands of batches, which this task may have to decompress.
+            consume_budget().await;
             std::future::poll_fn(|cx| self.validations.poll_ready(cx)).await;
             let left = deadline.saturating_duration_since(Instant::now()).min(limits::TIMEOUT_MAX);
             let admitted =
