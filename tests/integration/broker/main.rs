@@ -24,6 +24,7 @@ mod structured;
 mod subscribe;
 mod tls;
 mod topics;
+mod transactions;
 mod unanswered;
 mod upgrades;
 mod windows;

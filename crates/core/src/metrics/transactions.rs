@@ -9,12 +9,14 @@ use super::page::Page;
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::limits;
+use crate::transactions::describe::is_unfinished;
 
 pub(super) fn show(page: &mut Page, core: &Core, cluster: &Arc<Cluster>) {
     let (mut ids, mut unfinished) = (0, 0);
     for led in cluster.led_coordinators() {
         led.coordinator.transactions(|table| {
-            (ids, unfinished) = (ids + table.len(), unfinished + table.unfinished().len());
+            ids += table.len();
+            unfinished += table.unfinished().filter(|(id, it)| is_unfinished(core, id, it)).count();
         });
     }
     page.one(&m::TRANSACTIONAL_IDS, ids);

@@ -20,9 +20,9 @@ impl<T: Clone + Ord + Send + 'static> Key for (T, RaftGroupId) {
     }
 }
 
-impl Key for TransactionalId {
+impl Key for (TransactionalId, u32) {
     fn name(&self) -> String {
-        self.to_string()
+        self.0.to_string()
     }
 }
 

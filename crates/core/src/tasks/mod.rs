@@ -75,6 +75,11 @@ impl<K: Key, H: Handle> Tasks<K, H> {
         });
     }
 
+    /// The handle of the task for `key`, if one is running.
+    pub(crate) fn get(&self, key: &K) -> Option<H> {
+        self.0.locked().get(key).map(|task| task.handle.clone())
+    }
+
     /// Whether a task is running for `key`.
     pub(crate) fn contains(&self, key: &K) -> bool {
         self.0.locked().contains_key(key)

@@ -22,7 +22,7 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::cluster::route::Failure;
 use crate::coordinator::{LocalCoordinator, coordinator_ids};
-use crate::{Error, Session, limits};
+use crate::{Core, Error, Session, limits};
 
 /// How long another broker may take to list the ids that it coordinates.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,13 +43,18 @@ pub(super) async fn describe_local(
     local: LocalTransaction,
 ) -> Result<DescribeTransactionResponse, Error> {
     local.linearize().await?;
-    let transaction = local.read(|it| it.cloned()).ok_or_else(|| not_found(&local.id))?;
-    let mut response = DescribeTransactionResponse {
-        transaction: Some(listing(&local.id, &transaction)),
-        ..Default::default()
-    };
+    let found = local.read(|latest| {
+        latest
+            .map(|latest| (listing(&local.core, &local.id, latest), latest.participants().clone()))
+    });
+    let (listing, mut participants) = found.ok_or_else(|| not_found(&local.id))?;
+    if listing.start_time_ms.is_none() {
+        participants.clear();
+    }
+    let mut response =
+        DescribeTransactionResponse { transaction: Some(listing), ..Default::default() };
     let machine = local.led.cluster.machine();
-    for participant in transaction.participants() {
+    for participant in participants {
         match participant {
             Participant::Partition(at) => {
                 response.partitions.extend(machine.topic(at.topic).map(|topic| TopicPartition {
@@ -84,15 +89,16 @@ pub(crate) async fn list(
     }
     let cluster = session.core.cluster()?;
     if !session.may_forward() {
-        return Ok(list_local(&cluster, &request).await);
+        return Ok(list_local(&session.core, &cluster, &request).await);
     }
     if !may_have_transactions(&cluster).await? {
         return Ok(ListTransactionsResponse::default());
     }
     let (mut request, mut transactions, deadline) = (request, Vec::new(), deadline());
     loop {
-        let attempt =
-            |_: Option<&Error>| list_everywhere(&cluster, &request).map_err(Failure::Transient);
+        let attempt = |_: Option<&Error>| {
+            list_everywhere(&session.core, &cluster, &request).map_err(Failure::Transient)
+        };
         let mut page = cluster.retry(deadline, attempt).await?;
         let is_last = page.len() < limits::LIST_TRANSACTIONS_MAX;
         request.after = page.last().map(|it| it.transactional_id.clone()).unwrap_or_default();
@@ -122,6 +128,7 @@ async fn may_have_transactions(cluster: &Cluster) -> Result<bool, Error> {
 
 /// Merges the pages of all coordinators' leaders. Fails unless they cover every coordinator.
 async fn list_everywhere(
+    core: &Core,
     cluster: &Arc<Cluster>,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<TransactionListing>, Error> {
@@ -135,7 +142,7 @@ async fn list_everywhere(
     let leaders = coordinators.iter().filter_map(|id| Some(cluster.leader_of(*id)?.0.broker));
     let pages = leaders.collect::<BTreeSet<_>>().into_iter().map(|leader| async move {
         if leader == cluster.me.broker {
-            return Ok(list_local(cluster, request).await);
+            return Ok(list_local(core, cluster, request).await);
         }
         let page = cluster.forward(leader, request, LIST_TIMEOUT).await;
         page.map_err(|err| unavailable(format!("broker {leader}: {err}")))
@@ -150,6 +157,7 @@ async fn list_everywhere(
 
 /// Lists the ids of the coordinators whose quorums confirm that this broker leads them.
 async fn list_local(
+    core: &Core,
     cluster: &Arc<Cluster>,
     request: &ListTransactionsRequest,
 ) -> ListTransactionsResponse {
@@ -163,10 +171,10 @@ async fn list_local(
         response.led.push(coordinator.id().partition.0);
         coordinator.transactions(|table: &Table| {
             let is_wanted =
-                |(_, it): &(_, &Transaction)| !request.unfinished_only || it.started().is_some();
+                |(id, it): &(&_, &_)| !request.unfinished_only || is_unfinished(core, id, it);
             let page =
                 table.after(&request.after).filter(is_wanted).take(limits::LIST_TRANSACTIONS_MAX);
-            response.transactions.extend(page.map(|(id, it)| listing(id, it)));
+            response.transactions.extend(page.map(|(id, it)| listing(core, id, it)));
         });
         response.transactions = first_page(response.transactions);
     }
@@ -180,8 +188,18 @@ fn first_page(mut listings: Vec<TransactionListing>) -> Vec<TransactionListing> 
     listings
 }
 
-pub(super) fn listing(id: &TransactionalId, transaction: &Transaction) -> TransactionListing {
-    let state = match transaction.phase() {
+/// Whether a transaction is open, or lacks a marker.
+pub(crate) fn is_unfinished(core: &Core, id: &TransactionalId, transaction: &Transaction) -> bool {
+    transaction.started().is_some() && core.completions.unrecorded(id, transaction).is_none()
+}
+
+pub(super) fn listing(
+    core: &Core,
+    id: &TransactionalId,
+    transaction: &Transaction,
+) -> TransactionListing {
+    let unrecorded = core.completions.unrecorded(id, transaction);
+    let state = match unrecorded.map_or(transaction.phase(), Phase::Complete) {
         Phase::Empty => TransactionState::Empty,
         Phase::Ongoing => TransactionState::Ongoing,
         Phase::Prepare(marker) if marker.result.is_commit() => TransactionState::PrepareCommit,
@@ -195,7 +213,7 @@ pub(super) fn listing(id: &TransactionalId, transaction: &Transaction) -> Transa
         producer: Some(transaction.producer().into()),
         state: state.into(),
         timeout_ms: transaction.timeout().as_millis() as u32,
-        start_time_ms: transaction.started().map(|time| time.0),
+        start_time_ms: transaction.started().filter(|_| unrecorded.is_none()).map(|time| time.0),
     }
 }
 

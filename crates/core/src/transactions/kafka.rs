@@ -162,7 +162,11 @@ impl Session {
         let mut listings = Vec::new();
         for led in cluster.led_coordinators() {
             let all = |table: &Table| {
-                table.after("").map(|(id, it)| listing(id, it)).filter(is_wanted).collect()
+                table
+                    .after("")
+                    .map(|(id, it)| listing(&self.core, id, it))
+                    .filter(is_wanted)
+                    .collect()
             };
             listings.extend(led.coordinator.transactions::<Vec<_>>(all).into_iter().filter(|it| {
                 let id = &it.transactional_id;

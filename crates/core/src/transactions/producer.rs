@@ -85,7 +85,7 @@ async fn abort_local(transaction: LocalTransaction) -> Result<AbortTransactionRe
     }
     info!(transactional_id = id.as_str(), "transaction aborted on request");
     // The decision is durable, so the call succeeds even if a participant is unavailable.
-    let _ = transaction.await_completion().await;
+    let _ = transaction.await_markers().await;
     Ok(AbortTransactionResponse {})
 }
 

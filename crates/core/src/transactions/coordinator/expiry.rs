@@ -63,11 +63,11 @@ fn check(
         for (id, transaction) in table.unfinished() {
             let local =
                 || LocalTransaction { core: Arc::clone(core), led: led.clone(), id: id.clone() };
+            let number = transaction.number();
             if matches!(transaction.phase(), Phase::Prepare(_)) {
-                decided.extend((!canary!(DecisionNotResumed)).then(local));
+                decided.extend((!canary!(DecisionNotResumed)).then(|| (local(), number)));
                 continue;
             }
-            let number = transaction.number();
             let seen = earlier.get(id).filter(|(of, _)| *of == number).map(|(_, seen)| *seen);
             let seen = seen.unwrap_or_else(Instant::now);
             open.insert(id.clone(), (number, seen));
@@ -78,8 +78,8 @@ fn check(
             }
         }
     });
-    for transaction in &decided {
-        core.completions.start(transaction);
+    for (transaction, number) in &decided {
+        core.completions.start(transaction, *number);
     }
     expired
 }
@@ -98,7 +98,7 @@ async fn abort(core: &Core, expired: Vec<(LocalTransaction, TransactionNumber)>)
             Ok(()) => {
                 info!(transactional_id, "transaction timed out");
                 core.counters.transactions_expired.add(1);
-                core.completions.start(transaction);
+                core.completions.start(transaction, *number);
             }
             Err(err) => debug!(transactional_id, %err, "cannot abort an expired transaction yet"),
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use tidelog_raft::CommandError;
 use tidelog_state::transaction::{
     Command, Outcome, Participant, Phase, Protocol, Table, Transaction,
@@ -22,7 +23,7 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// A transactional id on its coordinator's leader. The id does not have to exist.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalTransaction {
-    pub(super) core: Arc<Core>,
+    pub(crate) core: Arc<Core>,
     pub(crate) led: LocalCoordinator,
     pub(crate) id: TransactionalId,
 }
@@ -65,11 +66,11 @@ impl LocalTransaction {
             );
             return Err(Error::new(ErrorCode::InvalidTransactionTimeout, message));
         }
-        self.await_completion().await?;
+        self.await_markers().await?;
         let spare = self.spare(self.read(|it| it.is_none_or(Transaction::needs_spare))).await?;
         let command = Command::Init { id: self.id.clone(), held, token, timeout, spare };
         let producer = self.propose(&command).await?.producer;
-        self.await_completion().await.map(|()| producer)
+        self.await_markers().await.map(|()| producer)
     }
 
     /// Adds participants to the producer's transaction, and begins one if none is open.
@@ -86,7 +87,7 @@ impl LocalTransaction {
         if let Some(number) = self.read(|it| it.filter(has_all).map(Transaction::number)) {
             return Ok(number);
         }
-        self.await_completion().await?;
+        self.await_markers().await?;
         let command = Command::Add { id: self.id.clone(), producer, participants };
         Ok(self.propose(&command).await?.number)
     }
@@ -123,7 +124,7 @@ impl LocalTransaction {
         let command = Command::End { id: self.id.clone(), producer, result, protocol, spare };
         let next = self.propose(&command).await?.producer;
         // The decision is durable, so the request succeeds even if a participant is unavailable.
-        let _ = self.await_completion().await;
+        let _ = self.await_markers().await;
         Ok(next)
     }
 
@@ -134,18 +135,20 @@ impl LocalTransaction {
     }
 
     /// Waits a short while until the id's decided transaction, if any, has all its markers.
-    pub(crate) async fn await_completion(&self) -> Result<(), Error> {
+    pub(crate) async fn await_markers(&self) -> Result<(), Error> {
         let Some(number) = self.decided() else { return Ok(()) };
-        let completed = async {
+        let marked = async {
             while self.decided() == Some(number) {
                 if !self.is_leader() {
                     return Err(not_coordinator(&self.led.cluster, &self.id));
                 }
-                self.core.completions.start(self).finished().await;
+                if self.core.completions.start(self, number).marked().await {
+                    break;
+                }
             }
             Ok(())
         };
-        timeout(limits::MARKERS_WAIT_MAX, completed).await.unwrap_or_else(|_| {
+        timeout(limits::MARKERS_WAIT_MAX, marked).await.unwrap_or_else(|_| {
             let message =
                 "the previous transaction is still waiting for a partition or group: retry";
             Err(Error::new(ErrorCode::ConcurrentTransactions, message))
@@ -159,7 +162,19 @@ impl LocalTransaction {
             && !self.core.is_stopping()
     }
 
-    pub(super) async fn propose(&self, command: &Command) -> Result<Outcome, Error> {
+    /// Commits a command of a producer or an operator. If the last transaction has all its markers,
+    /// the same quorum write first records that it is complete.
+    async fn propose(&self, command: &Command) -> Result<Outcome, Error> {
+        let unrecorded = self.read(|latest| {
+            self.core.completions.unrecorded(&self.id, latest?).and(latest.map(Transaction::number))
+        });
+        let Some(number) = unrecorded else { return self.commit(command).await };
+        // If the completion fails, so does any command that depends on it.
+        let completion = Command::Complete { id: self.id.clone(), number };
+        join(self.commit(&completion), self.commit(command)).await.1
+    }
+
+    pub(super) async fn commit(&self, command: &Command) -> Result<Outcome, Error> {
         self.with_quorum(self.led.coordinator.propose_transaction(command)).await.inspect_err(
             |error| {
                 if error.error_code() == Ok(ErrorCode::ResourceExhausted) {
@@ -169,7 +184,8 @@ impl LocalTransaction {
         )
     }
 
-    fn decided(&self) -> Option<TransactionNumber> {
+    /// The number of the id's transaction, if it is decided but not recorded as complete.
+    pub(super) fn decided(&self) -> Option<TransactionNumber> {
         self.read(|it| {
             it.filter(|it| matches!(it.phase(), Phase::Prepare(_))).map(Transaction::number)
         })

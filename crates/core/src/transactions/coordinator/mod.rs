@@ -14,6 +14,7 @@
 //!
 //! - A marker is sent only after its decision is committed, so even a deposed leader sends the right
 //!   one.
+//! - A completion is proposed only after every participant has committed its marker.
 //! - A write is refused only by a committed command, or after a quorum has confirmed the leader. It
 //!   may be admitted from stale state, which the participant detects by the transaction's number.
 
