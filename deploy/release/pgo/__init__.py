@@ -1,0 +1,1 @@
+"""Profile-guided optimization: `compiler` builds the binary, and `training` runs its loads."""
