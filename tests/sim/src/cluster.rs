@@ -37,6 +37,9 @@ pub(crate) const COORDINATORS: u32 = 2;
 /// The port of each broker's gRPC listener for clients.
 pub(crate) const GRPC_PORT: u16 = 7071;
 
+/// The port of each broker's listener for other brokers.
+pub(crate) const INTERNAL_PORT: u16 = 7171;
+
 /// The name of the host on which the clients run.
 pub(crate) const CLIENTS: &str = "clients";
 
@@ -48,6 +51,12 @@ pub(crate) fn host(id: u32) -> String {
 /// The rack of a broker. Each has its own, so racks never restrict where a replica may go.
 pub(crate) fn rack(id: u32) -> String {
     format!("rack-{id}")
+}
+
+/// A broker's `storage.free_min`. Some brokers reject writes before the disk is full, and the others
+/// run into ENOSPC.
+pub(crate) const fn free_min(id: u32) -> u64 {
+    if id.is_multiple_of(2) { 256 << 10 } else { 0 }
 }
 
 /// Returns the bootstrap addresses: the initial brokers and those that the operator has `added`.
@@ -261,7 +270,7 @@ impl Machine {
 /// join it. `host` names the hosts of its cluster.
 pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings {
     let at = |host: &str, port| HostPort { host: host.to_owned(), port };
-    let initial = |id| InitialBroker { id: BrokerId(id), address: at(&host(id), 7171) };
+    let initial = |id| InitialBroker { id: BrokerId(id), address: at(&host(id), INTERNAL_PORT) };
     let mut config = Config {
         broker_id: Some(id),
         data_dir: PathBuf::from(DATA_DIR),
@@ -275,8 +284,7 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings 
         config.seeds = seeds.into_iter().map(|first| first.address).collect();
     }
     config.groups.coordinators = COORDINATORS;
-    // Some brokers reject writes before the disk is full, and the others run into ENOSPC.
-    config.storage.free_min = ByteSize(if id.is_multiple_of(2) { 256 << 10 } else { 0 });
+    config.storage.free_min = ByteSize(free_min(id));
     // Some brokers throttle reads and writes.
     if id.is_multiple_of(3) {
         config.storage.read_rate_max = ByteSize::mib(4);
@@ -290,7 +298,7 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings 
     let listener = &mut config.listener;
     for (listener, port) in [
         (&mut listener.client, GRPC_PORT),
-        (&mut listener.internal, 7171),
+        (&mut listener.internal, INTERNAL_PORT),
         (&mut listener.http, 8071),
     ] {
         listener.bind = at("0.0.0.0", port);

@@ -6,12 +6,17 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tidelog_log::disk::{Disk, File, Open};
 use tidelog_log::sim::{CrashPlan, Fault, Image, SimDisk};
 
+use crate::invariants::copies_keep_the_reserve::COPIED;
 use crate::invariants::rot_is_found::OVERWRITTEN;
 use crate::trace::{Digest, Trace};
+
+/// How long a broker may take to notice that its disk is below `storage.free_min`.
+const NOTICED_WITHIN: Duration = Duration::from_millis(1_500);
 
 /// A disk that records every operation in the trace. Clones share the same disk.
 #[derive(Clone, Debug)]
@@ -28,6 +33,10 @@ pub(crate) struct TracedDisk {
     lost: Arc<Mutex<Option<Image>>>,
     /// The positions of the flipped bits that are still on the disk.
     flipped: Arc<Mutex<Vec<(PathBuf, u64)>>>,
+    /// The size of a small disk, which stays after another program has filled and freed it.
+    capacity: Arc<AtomicU64>,
+    /// For how long the disk has been below `storage.free_min`.
+    low_for: Arc<Mutex<Duration>>,
     trace: Trace,
 }
 
@@ -45,7 +54,9 @@ impl TracedDisk {
         let power = Arc::new(Mutex::new(Power::On));
         let (node, disk, lost) = (node.into(), SimDisk::new(), Arc::default());
         let (boots, failed, was_full) = (Arc::default(), Arc::default(), Arc::default());
-        Self { node, disk, power, boots, failed, was_full, lost, flipped: Arc::default(), trace }
+        let (flipped, low_for) = Default::default();
+        let capacity = Arc::new(AtomicU64::new(u64::MAX));
+        Self { node, disk, power, boots, failed, was_full, lost, flipped, capacity, low_for, trace }
     }
 
     /// Returns a copy of the data that would survive a power failure now.
@@ -104,6 +115,17 @@ impl TracedDisk {
         self.disk.load(image);
     }
 
+    /// The contents, as a process sees them.
+    pub(crate) fn image(&self) -> Image {
+        self.disk.image()
+    }
+
+    /// Replaces the contents with `rest`, which lacks some of them.
+    pub(crate) fn lose(&self, rest: Image) {
+        *self.lost() = Some(self.image());
+        self.load(rest);
+    }
+
     /// Permanently flips the given bits.
     pub(crate) fn flip(&self, bits: &[(PathBuf, u64)]) -> io::Result<()> {
         *self.lost() = Some(self.look_at_durable(Image::clone));
@@ -133,14 +155,35 @@ impl TracedDisk {
 
     /// Limits the free space to `bytes`.
     pub(crate) fn fill(&self, bytes: u64) {
-        let used: u64 = self.disk.image().listing().iter().map(|(_, bytes)| *bytes as u64).sum();
-        self.disk.limit(used + bytes);
+        self.disk.limit((self.used() + bytes).min(self.capacity.load(Ordering::Relaxed)));
     }
 
-    /// Removes all injected errors and the space limit.
+    /// Gives the disk a size that leaves `free` bytes, or no limit.
+    pub(crate) fn resize(&self, free: Option<u64>) {
+        let capacity = free.map_or(u64::MAX, |free| self.used() + free);
+        self.capacity.store(capacity, Ordering::Relaxed);
+        self.disk.limit(capacity);
+    }
+
+    /// Samples the free space. `elapsed` is the time since the last sample.
+    pub(crate) fn compare_free_space(&self, free_min: u64, elapsed: Duration) {
+        let is_low = self.disk.free_bytes(Path::new("/")).is_ok_and(|free| free < free_min);
+        let mut low_for = self.low_for();
+        *low_for = if is_low { *low_for + elapsed } else { Duration::ZERO };
+    }
+
+    /// Removes all injected errors, and frees the space that [`TracedDisk::fill`] took.
     pub(crate) fn heal(&self) {
         self.disk.heal();
-        self.disk.limit(u64::MAX);
+        self.disk.limit(self.capacity.load(Ordering::Relaxed));
+    }
+
+    fn used(&self) -> u64 {
+        self.image().listing().iter().map(|(_, bytes)| *bytes as u64).sum()
+    }
+
+    fn low_for(&self) -> MutexGuard<'_, Duration> {
+        self.low_for.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lost(&self) -> MutexGuard<'_, Option<Image>> {
@@ -267,8 +310,14 @@ impl File for TracedFile {
         let write = || self.file.write_at(slices, position);
         self.change(format_args!("write @{position} {}", Digest(slices)), write)?;
         let end = position + slices.iter().map(|slice| slice.len() as u64).sum::<u64>();
+        let (node, path) = (&self.disk.node, self.path.display());
+        let is_copy = || self.path.parent().and_then(Path::extension).is_some_and(|dir| dir == "copy");
+        // A finished copy has the same file handles under another name.
+        let exists = || self.disk.disk.exists(&self.path).unwrap_or(false);
+        if *self.disk.low_for() > NOTICED_WITHIN && is_copy() && exists() {
+            self.disk.trace.line(format_args!("disk name=\"{node}\" {COPIED}: {path}"));
+        }
         if self.disk.forget_flipped(&self.path, position..end) {
-            let (node, path) = (&self.disk.node, self.path.display());
             self.disk.trace.line(format_args!("disk name=\"{node}\" {OVERWRITTEN} {path}"));
         }
         Ok(())

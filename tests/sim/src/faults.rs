@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use tidelog_log::sim::{Action, CrashPlan, Fault as DiskFault};
+use tidelog_log::sim::{Action, CrashPlan, Fault as DiskFault, Image};
 use tidelog_types::BrokerId;
 use turmoil::Sim;
 
-use crate::cluster::{CLIENTS, Machine, host};
+use crate::cluster::{CLIENTS, Machine, free_min, host};
 use crate::dice::Dice;
 use crate::hooks::HOOKS;
+use crate::lost_file::Loss;
 use crate::observer::Observer;
 use crate::rot;
 use crate::trace::Trace;
@@ -69,6 +70,12 @@ pub(crate) enum Kind {
     Decay,
     /// A read and its retry both fail, which the broker treats as corruption.
     Unreadable,
+    /// One file or folder is removed, emptied or rolled back while the broker is stopped.
+    LostFile,
+    /// The disk has so little room that the workload and its copies can fill it.
+    SmallDisk,
+    /// The broker receives from the other brokers at a low rate.
+    SlowLink,
 }
 
 impl Kind {
@@ -76,8 +83,8 @@ impl Kind {
     /// of only one copy.
     pub(crate) const LASTING: [Self; 4] = [Self::Wipe, Self::Rot, Self::Decay, Self::Unreadable];
 
-    /// All other kinds, except `Moves` (which needs extra brokers) and `Repeats` and
-    /// `CpuShortage` (which are drawn from their own random streams).
+    /// All other kinds, except `Moves`, which needs extra brokers, and those that are drawn from
+    /// their own random streams.
     pub(crate) const ALL: [Self; 14] = [
         Self::Kill,
         Self::PowerLoss,
@@ -94,6 +101,11 @@ impl Kind {
         Self::ClockJump,
         Self::TransferStorm,
     ];
+
+    /// Whether the fault destroys a copy of some data.
+    pub(crate) fn is_lasting(self) -> bool {
+        self == Self::LostFile || Self::LASTING.contains(&self)
+    }
 
     /// Whether the fault has an effect only if the disk or cluster is used while it lasts.
     pub(crate) const fn waits_for_calls(self) -> bool {
@@ -117,7 +129,7 @@ impl Kind {
 
     /// Whether the fault may make the process exit, immediately or at its next start.
     fn hurts_disk(self) -> bool {
-        matches!(self, Self::DiskErrors | Self::FullDisk) || Self::LASTING.contains(&self)
+        matches!(self, Self::DiskErrors | Self::FullDisk | Self::SmallDisk) || self.is_lasting()
     }
 
     /// Whether the fault targets a single broker.
@@ -165,6 +177,7 @@ impl Fault {
             | Kind::DiskErrors
             | Kind::Unreadable
             | Kind::Wipe
+            | Kind::LostFile
             | Kind::Rot
             | Kind::Decay => (self.broker, self.aim) = (powerless, None),
             _ => {}
@@ -198,13 +211,22 @@ pub(crate) struct Injector {
     pub(crate) paired: u32,
     /// The number of duplicated messages at the last check.
     repeated: u64,
+    /// When to copy all disks for [`Kind::LostFile`], which may roll a file back.
+    copy_at: Option<Duration>,
+    earlier: Vec<Image>,
+    /// A loss that the operator repairs when the fault ends, and the disk before it.
+    to_restore: Option<(Loss, Image)>,
     trace: Trace,
 }
 
 impl Injector {
     pub(crate) fn new(faults: Vec<Fault>, trace: Trace) -> Self {
         let (ends, fired) = (BTreeMap::new(), BTreeMap::new());
-        Self { faults, next: 0, ends, fired, paired: 0, repeated: 0, trace }
+        let loss = faults.iter().find(|fault| fault.kind == Kind::LostFile);
+        let copy_at =
+            loss.map(|loss| loss.at.saturating_sub(Dice::new(loss.dice, "age").ms(500..10_000)));
+        let (earlier, to_restore) = Default::default();
+        Self { faults, next: 0, ends, fired, paired: 0, repeated: 0, copy_at, earlier, to_restore, trace }
     }
 
     /// Starts and ends the faults that are due at `now`.
@@ -217,6 +239,9 @@ impl Injector {
     ) {
         // Do this first: a process that lost power must die even if its fault ends in this step.
         self.take_down_the_dead(now, sim, machines);
+        if self.copy_at.take_if(|at| *at <= now).is_some() {
+            self.earlier = machines.iter().map(|machine| machine.disk.image()).collect();
+        }
         while let Some(entry) = self.ends.first_entry().filter(|entry| entry.key().0 <= now) {
             let fault = entry.remove();
             self.trace.at(now, format_args!("fault over {fault}"));
@@ -231,7 +256,8 @@ impl Injector {
                 fault.broker = leader;
             }
             let is_idle = fault.kind.needs_process() && !machines[fault.broker as usize - 1].runs;
-            if begin(&fault, sim, machines, observer) {
+            let applies = begin(&fault, sim, machines, observer);
+            if applies && (fault.kind != Kind::LostFile || self.lose_file(&fault, sim, machines, observer)) {
                 self.trace.at(now, format_args!("fault begins {fault}"));
                 self.paired += u32::from(!self.ends.is_empty());
                 if !fault.kind.waits_for_calls() && !is_idle {
@@ -260,6 +286,33 @@ impl Injector {
         }
     }
 
+    /// Returns false if the stopped broker has no file to lose.
+    fn lose_file(
+        &mut self,
+        fault: &Fault,
+        sim: &mut Sim<'_>,
+        machines: &mut [Machine],
+        observer: &mut Observer,
+    ) -> bool {
+        let at = fault.broker as usize - 1;
+        let (machine, mut dice) = (&mut machines[at], Dice::new(fault.dice, "file"));
+        let before = machine.disk.image();
+        let Some((loss, rest)) = Loss::draw(&before, &self.earlier[at], &mut dice) else {
+            machine.start(sim);
+            return false;
+        };
+        self.trace.line(format_args!("fault of broker {}: {loss:?}", fault.broker));
+        if loss.affects_votes() {
+            observer.loses_votes(fault.broker);
+        }
+        machine.disk.lose(rest);
+        if loss.stops_broker() {
+            self.to_restore = Some((loss, before));
+            machine.start(sim);
+        }
+        true
+    }
+
     /// Kills the processes whose disks lost power during an operation.
     fn take_down_the_dead(&mut self, now: Duration, sim: &mut Sim<'_>, machines: &mut [Machine]) {
         for machine in machines.iter_mut().filter(|machine| machine.disk.died()) {
@@ -269,6 +322,12 @@ impl Injector {
     }
 
     fn end(&mut self, fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
+        if let Some((loss, before)) = self.to_restore.take_if(|_| fault.kind == Kind::LostFile) {
+            let machine = &mut machines[fault.broker as usize - 1];
+            machine.kill(sim);
+            let restored = loss.restore(&machine.disk.image(), &before);
+            machine.disk.load(restored.expect("the file was there before its loss"));
+        }
         let Machine { disk, storms, .. } = &machines[fault.broker as usize - 1];
         let met = match fault.kind {
             Kind::DiskErrors | Kind::Unreadable => disk.failed(),
@@ -370,6 +429,14 @@ fn begin(
             };
             observer.rotted(fault.broker, group);
         }
+        Kind::LostFile => machine.kill(sim),
+        Kind::SmallDisk => {
+            let reserve = free_min(fault.broker);
+            machine.disk.resize(Some(dice.within(reserve / 2..reserve + (200 << 10))));
+        }
+        Kind::SlowLink => {
+            machine.network.bandwidth.limit(Some(dice.pick(&[20_000, 50_000, 200_000])));
+        }
         Kind::Decay => return rot::decay(&machine.disk, DECAY_BITS_MAX, &mut dice),
     }
     true
@@ -380,7 +447,7 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
     let name = host(fault.broker);
     let machine = &mut machines[fault.broker as usize - 1];
     match fault.kind {
-        Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::Rot => machine.start(sim),
+        Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::Rot | Kind::LostFile => machine.start(sim),
         Kind::PowerLossAtOperation => {
             // The scheduled power failure may not have happened yet.
             machine.disk.live_on();
@@ -414,6 +481,13 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
                 machine.restart(sim);
             }
         }
+        Kind::SmallDisk => {
+            machine.disk.resize(None);
+            if machine.has_given_up() {
+                machine.restart(sim);
+            }
+        }
+        Kind::SlowLink => machine.network.bandwidth.limit(None),
         Kind::ClockJump | Kind::Decay => {}
         Kind::TransferStorm => machine.storms.transfers.end(),
         Kind::Moves => machine.storms.moves.end(),

@@ -19,6 +19,7 @@
 //! `canaries` injects known bugs to show that the invariants can fail, and `report` runs all checks
 //! to generate `docs/reliability.md`.
 
+mod bandwidth;
 mod canaries;
 mod cluster;
 mod combined;
@@ -35,6 +36,7 @@ mod invariants;
 mod kafka;
 mod keys;
 mod logs;
+mod lost_file;
 mod mirroring;
 mod network;
 mod observer;

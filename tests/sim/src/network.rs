@@ -6,13 +6,17 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_broker::config::HostPort;
 use tidelog_broker::{Listener, ListenerName, Network};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::bandwidth::{Bandwidth, PACKET_BYTES};
+use crate::cluster::INTERNAL_PORT;
 use crate::tiering::SimStore;
 use crate::trace::{Digest, Trace};
 
@@ -22,11 +26,12 @@ pub(crate) struct HostNetwork {
     host: Arc<str>,
     trace: Trace,
     store: Option<SimStore>,
+    pub(crate) bandwidth: Bandwidth,
 }
 
 impl HostNetwork {
     pub(crate) fn new(host: &str, trace: Trace) -> Self {
-        Self { host: host.into(), trace, store: None }
+        Self { host: host.into(), trace, store: None, bandwidth: Bandwidth::default() }
     }
 
     /// Gives a broker its object store.
@@ -38,7 +43,9 @@ impl HostNetwork {
         let (local, peer) = (stream.local_addr()?, stream.peer_addr()?);
         let name = format!("{} {local} {peer}", self.host);
         self.trace.operation(format_args!("net {name} connected"));
-        Ok(TracedStream { stream, name, trace: self.trace.clone() })
+        let is_internal = [local.port(), peer.port()].contains(&INTERNAL_PORT);
+        let bandwidth = if is_internal { self.bandwidth.clone() } else { Bandwidth::default() };
+        Ok(TracedStream { stream, name, trace: self.trace.clone(), bandwidth, pause: None })
     }
 
     async fn dial(self, address: String) -> io::Result<TracedStream> {
@@ -107,12 +114,28 @@ struct TracedStream {
     stream: TcpStream,
     name: String,
     trace: Trace,
+    bandwidth: Bandwidth,
+    /// Delays the next read until the link has carried the last one.
+    pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl TracedStream {
     fn told(&self, what: &str, bytes: &[u8]) {
         let digest = Digest(&[IoSlice::new(bytes)]);
         self.trace.operation(format_args!("net {} {what} {digest}", self.name));
+    }
+
+    fn poll_packet(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+        }
+        let mut bytes = [0; PACKET_BYTES];
+        let mut packet = ReadBuf::new(&mut bytes[..buffer.remaining().min(PACKET_BYTES)]);
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut packet))?;
+        buffer.put_slice(packet.filled());
+        let now = turmoil::sim_elapsed().unwrap_or(Duration::ZERO);
+        self.pause = Some(Box::pin(sleep(self.bandwidth.carry(packet.filled().len(), now))));
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -129,7 +152,10 @@ impl AsyncRead for TracedStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        let read = ready!(match self.bandwidth.is_limited() {
+            true => self.poll_packet(cx, buffer),
+            false => Pin::new(&mut self.stream).poll_read(cx, buffer),
+        });
         self.told("received", &buffer.filled()[before..]);
         Poll::Ready(read)
     }

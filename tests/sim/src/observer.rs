@@ -8,7 +8,7 @@ use std::time::Duration;
 use tidelog_log::disk::read_all;
 use tidelog_types::{BrokerId, Term};
 
-use crate::cluster::DATA_DIR;
+use crate::cluster::{DATA_DIR, free_min};
 use crate::disk::TracedDisk;
 use crate::history::Shared;
 use crate::invariants::rot_is_found::Rotten;
@@ -21,6 +21,9 @@ use crate::votes::{self, Votes};
 
 /// How often votes are checked.
 const VOTES_EVERY: Duration = Duration::from_millis(200);
+
+/// How often the free space of each disk is sampled.
+const SPACE_EVERY: Duration = Duration::from_millis(20);
 
 /// How often log ends are checked. Each check reads a segment of every Raft group.
 const LOGS_EVERY: Duration = Duration::from_secs(2);
@@ -38,6 +41,9 @@ pub(crate) struct Observer {
     votes: Vec<Votes>,
     votes_at: Duration,
     logs_at: Duration,
+    space_at: Duration,
+    /// The broker whose `votes.log` was lost or rolled back. Its votes are not checked.
+    forgetful: Option<u32>,
     /// The latest leader of each Raft group.
     leaders: BTreeMap<String, BrokerId>,
     /// The broker that lost its disk, and the votes that were on it.
@@ -65,6 +71,8 @@ impl Observer {
             votes,
             votes_at,
             logs_at,
+            space_at: Duration::ZERO,
+            forgetful: None,
             leaders,
             wiped,
             rotten,
@@ -78,6 +86,13 @@ impl Observer {
         let votes = std::mem::take(&mut self.votes[broker as usize - 1]);
         self.wiped = Some((broker, votes));
         self.history.lock().torn_tail_waits.wiped = Some(BrokerId(broker));
+    }
+
+    /// Saves the votes of `broker` just before it loses its `votes.log`.
+    pub(crate) fn loses_votes(&mut self, broker: u32) {
+        self.look_at_votes();
+        self.wiped = Some((broker, std::mem::take(&mut self.votes[broker as usize - 1])));
+        self.forgetful = Some(broker);
     }
 
     /// Records that the log of `group` on `broker` was corrupted.
@@ -98,6 +113,12 @@ impl Observer {
 
     /// Checks what has happened up to `now`.
     pub(crate) fn step(&mut self, now: Duration) {
+        if now >= self.space_at {
+            self.space_at = now + SPACE_EVERY;
+            for (broker, disk) in (1..).zip(&self.disks) {
+                disk.compare_free_space(free_min(broker), SPACE_EVERY);
+            }
+        }
         let elected = self.elected();
         let logs_due = now >= self.logs_at;
         if now >= self.votes_at || logs_due || !elected.is_empty() {
@@ -117,7 +138,8 @@ impl Observer {
         }
         if logs_due {
             self.logs_at = now + LOGS_EVERY;
-            for (n, disk) in self.disks.iter().enumerate() {
+            let remembers = |(n, _): &(usize, &TracedDisk)| self.forgetful != Some(*n as u32 + 1);
+            for (n, disk) in self.disks.iter().enumerate().filter(remembers) {
                 let terms = votes::last_terms(disk);
                 let found = votes_cover_the_log::check(n as u32 + 1, &self.votes[n], &terms);
                 self.history.note("votes_cover_the_log", found);
@@ -139,6 +161,9 @@ impl Observer {
     fn look_at_votes(&mut self) {
         for n in 0..self.disks.len() {
             match votes::durable(&self.disks[n]) {
+                votes if self.forgetful == Some(n as u32 + 1) => {
+                    self.votes[n] = votes.unwrap_or_default();
+                }
                 Ok(votes) => {
                     let found = votes_never_go_back::check(n as u32 + 1, &self.votes[n], &votes);
                     self.history.note("votes_never_go_back", found);

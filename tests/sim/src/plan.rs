@@ -44,6 +44,15 @@ const OVERLAPPING: [(Kind, &str); 2] =
 const OVERLAPPING_PERCENT: u64 = 40;
 const OVERLAPPING_MAX: u64 = 6;
 
+/// The kinds of faults that limit a resource for much of a run, and the names of their random streams.
+const SHORTAGES: [(Kind, &str); 2] = [(Kind::SmallDisk, "small disks"), (Kind::SlowLink, "slow links")];
+
+/// For each such kind, the percentage of seeds that have it.
+const SHORTAGE_PERCENT: u64 = 25;
+
+/// The percentage of seeds that lose a file, among those without another lasting fault.
+const LOST_FILE_PERCENT: u64 = 50;
+
 /// The interval between producer pauses (lulls), and the length of each.
 const LULL_EVERY: Duration = Duration::from_secs(10);
 const LULL: Duration = Duration::from_secs(2);
@@ -288,7 +297,7 @@ impl Plan {
         if let Some(powerless) = self.powerless {
             disturbances.iter_mut().for_each(|fault| fault.spare_power(powerless));
         }
-        self.faults.retain(|fault| !Kind::LASTING.contains(&fault.kind));
+        self.faults.retain(|fault| !fault.kind.is_lasting());
         self.faults.extend(disturbances.into_iter().filter(|it| it.at < self.heal).chain([wipe]));
         self.faults.sort_by_key(|fault| fault.at);
         self.replacement = Some(dice.pick(&[Approval::Automatic, Approval::Operator]));
@@ -383,8 +392,42 @@ impl Plan {
             faults.extend(roster.faults(self.seed).into_iter().filter(|it| it.at < self.heal));
         }
         self.add_kills(&mut faults);
+        if !faults.iter().any(|fault| fault.kind.is_lasting()) {
+            faults.extend(self.draw_lost_file());
+        }
+        faults.extend(SHORTAGES.into_iter().flat_map(|(kind, name)| self.draw_shortage(kind, name)));
         faults.sort_by_key(|fault| fault.at);
         faults
+    }
+
+    /// A lost file, and then the elections and moves that could spread the loss.
+    fn draw_lost_file(&self) -> Vec<Fault> {
+        let mut dice = Dice::new(self.seed, "lost files");
+        if !dice.percent(LOST_FILE_PERCENT) {
+            return Vec::new();
+        }
+        let span = self.heal - FAULTS_FROM;
+        let at = FAULTS_FROM + span / 4 + dice.ms(0..span.as_millis() as u64 / 2);
+        let loss = self.fault(at, &[Kind::LostFile], &mut dice);
+        let storms = [Kind::TransferStorm].into_iter().chain(self.moves.then_some(Kind::Moves));
+        let storms = storms.map(|kind| self.fault(at + loss.lasts, &[kind], &mut dice));
+        let mut faults = Vec::from_iter(storms.filter(|storm| storm.at < self.heal));
+        faults.push(loss);
+        faults
+    }
+
+    /// The same shortage on one or two brokers.
+    fn draw_shortage(&self, kind: Kind, stream: &str) -> Vec<Fault> {
+        let mut dice = Dice::new(self.seed, stream);
+        if !dice.percent(SHORTAGE_PERCENT) {
+            return Vec::new();
+        }
+        let span_ms = (self.heal - FAULTS_FROM).as_millis() as u64;
+        let at = FAULTS_FROM + dice.ms(0..span_ms / 2);
+        let lasts = dice.ms(span_ms / 4..span_ms * 3 / 4);
+        let first = Fault { lasts, aim: None, ..self.fault(at, &[kind], &mut dice) };
+        let second = Fault { broker: first.other, other: first.broker, dice: dice.roll(), ..first };
+        [first].into_iter().chain(dice.percent(50).then_some(second)).collect()
     }
 
     /// The longest fault, and the longest pause between two. In a short run, either could otherwise

@@ -1,5 +1,6 @@
 //! Names the optional workloads and scenarios, so that a range of seeds can show that it had each.
 
+use crate::faults::Kind;
 use crate::figures::Figures;
 use crate::kafka::Protocol;
 use crate::plan::Plan;
@@ -8,7 +9,7 @@ use crate::recovering::WorstDay;
 /// A name, with a function that tells whether a plan has the workload.
 type Workload = (&'static str, fn(&Plan) -> bool);
 
-const ALL: [Workload; 21] = [
+const ALL: [Workload; 24] = [
     ("Consumer groups", |plan| plan.groups),
     ("Compaction", |plan| plan.views),
     ("Trims", |plan| plan.trims),
@@ -30,7 +31,14 @@ const ALL: [Workload; 21] = [
     ("Acks without fsync", |plan| plan.powerless.is_some()),
     ("Five replicas", |plan| plan.replicas == 5),
     ("Unsafe recovery", |plan| WorstDay::of(plan).is_some()),
+    ("A lost file", |plan| has_fault(plan, Kind::LostFile)),
+    ("Small disks", |plan| has_fault(plan, Kind::SmallDisk)),
+    ("Slow links", |plan| has_fault(plan, Kind::SlowLink)),
 ];
+
+fn has_fault(plan: &Plan, kind: Kind) -> bool {
+    plan.faults.iter().any(|fault| fault.kind == kind)
+}
 
 fn has_kafka_group(plan: &Plan, protocol: Protocol) -> bool {
     plan.groups && plan.kafka.is_some_and(|roles| roles.protocol == protocol)

@@ -12,6 +12,7 @@
 pub(crate) mod acked_records_survive;
 pub(crate) mod acks_are_durable_at_a_majority;
 pub(crate) mod commits_are_kept;
+pub(crate) mod copies_keep_the_reserve;
 pub(crate) mod ends_never_go_back;
 pub(crate) mod group_offsets_are_a_register;
 pub(crate) mod groups_skip_nothing;
@@ -27,6 +28,7 @@ pub(crate) mod readers_skip_nothing;
 pub(crate) mod reads_are_fresh;
 pub(crate) mod records_stand_once;
 pub(crate) mod replicas_agree;
+pub(crate) mod replicas_hold_the_retained;
 pub(crate) mod rot_is_found;
 pub(crate) mod the_removed_hold_nothing;
 pub(crate) mod trims_spare_the_rest;
@@ -46,6 +48,7 @@ pub(crate) fn check(history: &History, trace: &Trace) -> Vec<Violation> {
     };
     note("order_is_real_time", order_is_real_time::check(&history.acks));
     note("one_leader_per_term", trace.look(one_leader_per_term::check));
+    note("copies_keep_the_reserve", trace.look(copies_keep_the_reserve::check));
     let register = group_offsets_are_a_register::check(&history.register);
     note("group_offsets_are_a_register", register);
     let skipped = groups_skip_nothing::check(&history.committed, &history.delivered);

@@ -8,9 +8,11 @@ use std::path::Path;
 
 use tidelog_log::disk::{Disk, read_all};
 use tidelog_log::{dump, sim::SimDisk};
+use tidelog_types::Offset;
 use tidelog_types::batch::{BatchKind, SharedBatch, each_key};
 use tidelog_types::transaction::AbortedSet;
 
+use super::replicas_hold_the_retained::{self, body};
 use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
 
@@ -26,15 +28,15 @@ pub(crate) fn check(
 ) -> Result<(), String> {
     let mut groups: BTreeMap<String, Vec<(u32, Entries)>> = BTreeMap::new();
     let mut merged = BTreeSet::new();
-    for (broker, disk) in disks {
-        let disk = disk.durable();
+    let disks = Vec::from_iter(disks.iter().map(|(broker, disk)| (*broker, disk.durable())));
+    for (broker, disk) in &disks {
         let mut groups_here = disk.list(Path::new(DATA_DIR)).unwrap_or_default();
         // Skip `<group>.old` and `<group>.new`, which are used while a replica is being replaced.
         groups_here.retain(|name| !name.contains('.'));
         for group in groups_here {
             let dir = Path::new(DATA_DIR).join(&group);
             if let Ok(files) = disk.list(&dir) {
-                let (entries, has_merged) = entries(&disk, &dir, &files)?;
+                let (entries, has_merged) = entries(disk, &dir, &files)?;
                 merged.extend(has_merged.then_some(dir));
                 groups.entry(group).or_default().push((*broker, entries));
             }
@@ -47,14 +49,16 @@ pub(crate) fn check(
         }
         agree(group, replicas)
     })?;
-    merged.iter().try_for_each(|dir| tables_agree(disks, dir))
+    groups.keys().map(|group| Path::new(DATA_DIR).join(group)).try_for_each(|dir| {
+        let start = replicas_hold_the_retained::check(&disks, &dir)?;
+        if merged.contains(&dir) { tables_agree(&disks, &dir, start) } else { Ok(()) }
+    })
 }
 
-fn tables_agree(disks: &[(u32, &TracedDisk)], dir: &Path) -> Result<(), String> {
-    let disks = disks.iter().map(|(broker, disk)| (*broker, disk.durable()));
-    let tables = disks.filter(|(_, disk)| disk.list(dir).is_ok()).map(|(broker, disk)| {
-        table(&disk, dir)
-            .map(|table| (broker, table))
+fn tables_agree(disks: &[(u32, SimDisk)], dir: &Path, start: Offset) -> Result<(), String> {
+    let tables = disks.iter().filter(|(_, disk)| disk.list(dir).is_ok()).map(|(broker, disk)| {
+        table(disk, dir)
+            .map(|mut table| (broker, table.split_off(&start.0)))
             .map_err(|err| format!("{}: {err}", dir.display()))
     });
     match tables.collect::<Result<Vec<_>, _>>()?.windows(2).find(|pair| pair[0].1 != pair[1].1) {
@@ -72,14 +76,11 @@ fn table(disk: &SimDisk, dir: &Path) -> Result<BTreeSet<u64>, Box<dyn Error>> {
         let bytes = read_all(disk, &dir.join(file))?;
         for entry in dump::segment(disk, &dir.join(file))? {
             let entry = entry??;
-            // Only the padding follows the body.
-            let mut start = (entry.position + entry.bytes) as usize
-                - (entry.body_bytes as usize).next_multiple_of(8);
+            let mut rest = body(&bytes, &entry);
             for info in entry.batches.iter().filter(|_| !entry.header.void) {
-                batches.push(SharedBatch::stamped(
-                    bytes[start..][..info.bytes as usize].to_vec().into(),
-                ));
-                start += info.bytes as usize;
+                let (batch, later) = rest.split_at(info.bytes as usize);
+                batches.push(SharedBatch::stamped(batch.to_vec().into()));
+                rest = later;
             }
         }
     }
