@@ -138,11 +138,14 @@ impl Error {
         }
     }
 
-    /// Whether the data is corrupt or unreadable, so that it can be repaired from another replica.
+    /// Whether the data is corrupt, unreadable or missing, so that it can be repaired from another
+    /// replica.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {
-            Self::Io { source, .. } => disk::is_unreadable(source),
+            Self::Io { source, .. } => {
+                disk::is_unreadable(source) || source.kind() == io::ErrorKind::NotFound
+            }
             _ => self.kind() == ErrorKind::Corrupt,
         }
     }

@@ -56,6 +56,7 @@
 //!     <first index>.log            a segment: a header, then entries
 //!     <first index>.idx            its sparse index, rebuilt if it is missing or corrupt
 //!     <first index>.start          its checkpoint: the state before its first entry
+//!     <first index>.backup         a copy of a checkpoint that the log starts from
 //!     <first index>.spare          a deleted segment's file, kept for recycling
 //!     <first index>.rotten         a copy of a corrupt segment, kept for diagnosis
 //!     compacted                    how far compaction has progressed
@@ -84,6 +85,8 @@
 //! - A [`SegmentRepair`] rewrites a corrupt closed segment from another replica while the Raft
 //!   group keeps running. In other cases, [`Log::salvage`] keeps the intact prefix and the replica
 //!   refetches the rest before it may vote.
+//! - A log cannot tell a lost first segment from retention. The replica compares its start with the
+//!   replicated log start offset, and [`Log::repair_prefix`] restores the records.
 //! - A failed write or fsync *poisons* the log or the votes file: all later writes fail. The fsync
 //!   is never retried, because the kernel may already have dropped the dirty pages.
 //! - A write to a full disk is the exception. It waits in [`SpaceWaiters`] and is retried.
@@ -136,6 +139,8 @@ pub use error::{Error, ErrorKind, OpenError};
 pub use full_disk::{SpaceWaiters, is_full};
 pub use histogram::{Distribution, Histogram};
 pub use journal::Journal;
+#[doc(hidden)]
+pub use log::PrefixRepair;
 pub use log::{
     CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, CopiedLog, Damage,
     DamagedFile, Done, Env, Generations, Listener, Log, NewLog, Opened, RECYCLE_ROUNDS, Read,

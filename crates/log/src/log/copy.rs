@@ -84,6 +84,13 @@ impl RecordCopy {
         self.start..self.writer.next_offset
     }
 
+    /// The size of the copy so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.writer.bytes + self.complete.iter().map(|(_, bytes)| bytes).sum::<u64>()
+    }
+
     /// Writes the next batches.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! Describing a log's segments, and deciding which of them retention may delete.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tidelog_types::{Offset, Timestamp};
@@ -60,6 +61,16 @@ impl Log {
                 started: segment.has_checkpoint(),
             })
             .collect()
+    }
+
+    /// The total size of the segments that have any of `offsets`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes_of(&self, offsets: Range<Offset>) -> u64 {
+        let overlaps = |segment: &SegmentInfo| {
+            segment.base_offset < offsets.end && offsets.start < segment.end_offset
+        };
+        self.segments().into_iter().filter(overlaps).map(|segment| segment.bytes).sum()
     }
 
     /// The total size of all segments.

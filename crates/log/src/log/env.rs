@@ -88,8 +88,7 @@ pub struct Opened {
     /// the last write (a torn tail). If the segment reuses the file of a deleted segment, the count
     /// includes the rest of that file's old data. See also [`Log::has_torn_marker`].
     pub torn_bytes: u64,
-    /// The indexes of corrupt checkpoints, which were removed. Their segments now have no
-    /// checkpoint.
+    /// The indexes of corrupt checkpoints, which were restored from their backups or removed.
     pub damaged_starts: Vec<LogIndex>,
 }
 

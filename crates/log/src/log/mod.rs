@@ -3,6 +3,7 @@
 //! Lock order: the maintenance lock, the flush lock, [`SegmentSync`], then the state lock.
 
 mod append;
+mod checkpoint_backups;
 mod checkpoints;
 mod coalesce;
 mod compact;
@@ -17,7 +18,9 @@ mod flush;
 mod journaled;
 mod lookup;
 mod page_cache;
+mod prefix_repair;
 mod read;
+mod rebuild;
 mod record_repair;
 mod recover;
 mod recycle;
@@ -49,6 +52,7 @@ pub use create::NewLog;
 use deferred_sync::DeferredSync;
 pub use env::{Config, Done, Env, Generations, Listener, Opened, Read, SegmentInfo};
 pub(crate) use journaled::JournaledFlush;
+pub use prefix_repair::PrefixRepair;
 pub use record_repair::RecordRepair;
 pub use recycle::RECYCLE_ROUNDS;
 pub use repair::SegmentRepair;

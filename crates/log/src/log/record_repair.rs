@@ -19,7 +19,8 @@ use crate::segment::{Scanned, Scanner};
 pub struct RecordRepair {
     log: Arc<Log>,
     rewrite: Rewrite,
-    scanner: Scanner,
+    /// `None` if the file is missing.
+    scanner: Option<Scanner>,
     /// The next intact entry of the corrupt file.
     intact: Option<Scanned>,
 }
@@ -32,9 +33,9 @@ impl Log {
     pub fn repair_records(self: &Arc<Self>, first: LogIndex) -> Result<RecordRepair, Error> {
         let closed = self.closed_segment(first)?;
         self.uncompact(closed.segment.base_offset())?;
-        let mut scanner = closed.segment.scan_separately(CHUNK_BYTES)?;
+        let mut scanner = closed.segment.scan_if_exists(CHUNK_BYTES)?;
         let rewrite = Rewrite::begin_merge(self, closed)?;
-        let intact = scanner.next_intact();
+        let intact = scanner.as_mut().and_then(Scanner::next_intact);
         let mut repair = RecordRepair { log: Arc::clone(self), rewrite, scanner, intact };
         repair.push(Vec::new())?;
         Ok(repair)
@@ -64,7 +65,7 @@ impl RecordRepair {
             if entry.envelope.header.base_offset == next {
                 self.rewrite.push_batches(entry.into_batches().collect())?;
             }
-            self.intact = self.scanner.next_intact();
+            self.intact = self.scanner.as_mut().and_then(Scanner::next_intact);
         }
     }
 

@@ -33,6 +33,12 @@ impl Released {
     pub(super) const fn up_to(end: LogIndex) -> Self {
         Self { end, requested: end, kept_from: Some(Offset::ZERO) }
     }
+
+    /// Counts the segments below `end` as released, and keeps all their records.
+    pub(super) fn include(&mut self, end: LogIndex) {
+        self.end = self.end.max(end);
+        self.kept_from = Some(Offset::ZERO);
+    }
 }
 
 impl Log {

@@ -40,8 +40,8 @@ pub(super) const CORRUPT_COPY: &str = "rotten";
 pub struct SegmentRepair {
     log: Arc<Log>,
     rewrite: Rewrite,
-    /// Scans the corrupt file.
-    scanner: Scanner,
+    /// Scans the corrupt file, unless it is missing.
+    scanner: Option<Scanner>,
     /// The next intact entry of the corrupt file that has not been copied to the new file yet.
     /// `None` means that all remaining entries must be fetched from another replica.
     intact: Option<NewEntry>,
@@ -62,9 +62,9 @@ impl Log {
         // Mark the segment as not compacted before fetching entries, because the other replica may
         // still have records that we had already compacted away.
         self.uncompact(closed.segment.base_offset())?;
-        let mut scanner = closed.segment.scan_separately(CHUNK_BYTES)?;
+        let mut scanner = closed.segment.scan_if_exists(CHUNK_BYTES)?;
         let rewrite = Rewrite::begin(self, closed)?;
-        let intact = scanner.next_intact().map(as_new);
+        let intact = scanner.as_mut().and_then(Scanner::next_intact).map(as_new);
         let mut repair = SegmentRepair { log: Arc::clone(self), rewrite, scanner, intact };
         repair.copy_intact()?;
         Ok(repair)
@@ -92,9 +92,9 @@ impl Log {
         };
         let path = segment.path_with("start");
         segment.clear_has_checkpoint();
-        let removed = self.env.disk.remove_file(&path);
+        let removed = disk::remove_if_exists(&*self.env.disk, &path);
         removed
-            .and_then(|()| self.env.disk.sync_dir(&self.dir))
+            .and_then(|_| self.env.disk.sync_dir(&self.dir))
             .map_err(Error::io("remove checkpoint", path))
     }
 }
@@ -141,7 +141,9 @@ impl SegmentRepair {
             self.intact.take_if(|it| it.position.index <= self.rewrite.missing().start)
         {
             match self.rewrite.push(vec![entry]) {
-                Ok(()) => self.intact = self.scanner.next_intact().map(as_new),
+                Ok(()) => {
+                    self.intact = self.scanner.as_mut().and_then(Scanner::next_intact).map(as_new)
+                }
                 Err(err @ Error::Io { .. }) => return Err(err),
                 // The entry's CRC is valid, but the entry does not follow the previous one. That
                 // can happen if the disk wrote it to the wrong place. Treat it as corrupt.
@@ -190,6 +192,9 @@ fn as_new(entry: Scanned) -> NewEntry {
 
 /// Copies the readable bytes of a corrupt file to `aside`, for diagnosis.
 pub(super) fn save_copy(disk: &dyn Disk, path: &Path, aside: &Path) -> io::Result<()> {
+    if !disk.exists(path)? {
+        return Ok(());
+    }
     disk::remove_if_exists(disk, aside)?;
     let kept = disk.open(aside, Open::Create)?;
     let bytes = disk::open_to_read(disk, path)?.len()?;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::{LogIndex, Offset};
 
+use super::checkpoint_backups::BACKUP;
 use super::repair::CORRUPT_COPY;
 use super::writer::SegmentWriter;
 use super::{Log, lock, remove_files};
@@ -195,9 +196,13 @@ impl Rewrite {
         disk.sync_dir(&self.log.dir)?;
         new.close();
         if new.is_merged() {
-            remove_files(disk, &new.path, &["start"])?;
+            remove_files(disk, &new.path, &["start", BACKUP])?;
             for old in &self.old[1..] {
-                remove_files(disk, &old.segment.path, &["log", "idx", "start", CORRUPT_COPY])?;
+                remove_files(
+                    disk,
+                    &old.segment.path,
+                    &["log", "idx", "start", BACKUP, CORRUPT_COPY],
+                )?;
             }
             // Only the merged segment marks those files as obsolete, and retention may delete it next.
             disk.sync_dir(&self.log.dir)?;

@@ -16,7 +16,9 @@ use std::sync::Arc;
 
 use tidelog_types::{LogIndex, RaftGroupId};
 
+use super::checkpoint_backups::BACKUP;
 use super::compacted::Compacted;
+use super::create::finish_switch;
 use super::env::{Config, Env};
 use super::recover::{Purpose, release_from_journal};
 use super::repair::{CORRUPT_COPY, save_copy};
@@ -58,7 +60,15 @@ impl Log {
     /// The marker cannot be written.
     pub fn mark_damaged(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
-        mark_unfinished(env, &dir).map_err(OpenError::io("mark the log as corrupt in", dir))
+        let mark = || {
+            // The vote is in `votes.log`, so a replica without its directory lacks only entries.
+            if has_vote_record(env, group) && !finish_switch(env, group)? {
+                env.disk.create_dir(&dir)?;
+                env.disk.sync_dir(&env.data)?;
+            }
+            mark_unfinished(env, &dir)
+        };
+        mark().map_err(OpenError::io("mark the log as corrupt in", &dir))
     }
 
     /// Marks a log as behind, because it may have lost acknowledged but unsynced entries in a power
@@ -93,9 +103,7 @@ impl Log {
     pub fn salvage(env: &Env, group: RaftGroupId, config: &Config) -> Result<Salvaged, OpenError> {
         release_from_journal(env, group)?;
         let dir = directory(&env.data, group);
-        let mark_damaged = || {
-            mark_unfinished(env, &dir).map_err(OpenError::io("mark the log as corrupt in", &dir))
-        };
+        let mark_damaged = || Self::mark_damaged(env, group);
         if !Self::is_behind(env, group)? {
             mark_damaged()?;
         }
@@ -105,9 +113,8 @@ impl Log {
             let (path, position) = match opened {
                 Ok(opened) => return Ok(Salvaged::Prefix(opened.log)),
                 Err(OpenError::Corrupt { path, position, .. }) => (path, position),
-                Err(err @ OpenError::Missing { .. }) => {
-                    let emptied = is_emptied(env, &dir).map_err(OpenError::io("list", &dir))?;
-                    return if emptied { Ok(Salvaged::Nothing) } else { Err(err) };
+                Err(OpenError::Missing { .. }) if has_vote_record(env, group) => {
+                    return Ok(Salvaged::Nothing);
                 }
                 Err(err) => return Err(err),
             };
@@ -132,6 +139,22 @@ impl Log {
         let io = |err| OpenError::io("set aside", dir.clone())(err);
         mark_unfinished(env, &dir).map_err(io)?;
         move_aside(env, &dir, LogIndex::ZERO, None).map(drop).map_err(io)
+    }
+
+    /// Deletes the files that a repair has set aside, to make room for the copy. Blocks.
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    #[doc(hidden)]
+    pub fn remove_set_aside(&self) -> Result<(), Error> {
+        let removed = self.remove_all(&[ASIDE, CORRUPT_COPY]);
+        removed.map_err(Error::io("remove old segments from", &self.dir))
+    }
+
+    fn remove_all(&self, extensions: &[&str]) -> io::Result<()> {
+        let mut names = self.env.disk.list(&self.dir)?;
+        names.retain(|name| extensions.iter().any(|extension| name.ends_with(extension)));
+        names.iter().try_for_each(|name| self.env.disk.remove_file(&self.dir.join(name)))
     }
 
     /// Discards all entries of a log that is being repaired, and returns an empty log. The new log
@@ -182,11 +205,7 @@ impl Log {
             self.env.votes.lower_mark(self.group, end)?;
             self.env.votes.raise_mark(self.group, end);
             let disk = &*self.env.disk;
-            for name in disk.list(&self.dir)? {
-                if name.ends_with(ASIDE) {
-                    disk.remove_file(&self.dir.join(name))?;
-                }
-            }
+            self.remove_all(&[ASIDE])?;
             disk.remove_file(&self.dir.join(UNFINISHED))?;
             disk.sync_dir(&self.dir)
         };
@@ -225,11 +244,8 @@ fn is_marked_behind(env: &Env, dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// Whether a repair has taken all segments out of the log, by renaming their files.
-fn is_emptied(env: &Env, dir: &Path) -> io::Result<bool> {
-    let names = env.disk.list(dir)?;
-    let set_aside = |name: &String| name.ends_with(CORRUPT_COPY) || name.ends_with(ASIDE);
-    Ok(!names.iter().any(|name| name.ends_with(".log")) && names.iter().any(set_aside))
+fn has_vote_record(env: &Env, group: RaftGroupId) -> bool {
+    env.votes.get(group).is_some_and(|record| !record.deleted)
 }
 
 /// Truncates the log before the corruption at `position` in `path`, keeping a copy of that file.
@@ -274,7 +290,7 @@ fn move_aside(
     let indexes: BTreeSet<LogIndex> = indexes.filter(|index| *index >= from).collect();
     // Go newest first, so that a crash cannot leave a gap between segments.
     for index in indexes.iter().rev() {
-        for extension in ["start", "idx"] {
+        for extension in ["start", BACKUP, "idx"] {
             disk::remove_if_exists(disk, &dir.join(file_name(*index, extension)))?;
         }
         let log = dir.join(file_name(*index, "log"));

@@ -125,44 +125,49 @@ impl Scrub {
             return Ok(Scrubbed::Over);
         };
         self.from = segment.first_index().next();
-        let scan = match segment.scan_separately(chunk) {
-            Err(_) if !self.log.contains_segment(&segment) => return Ok(Scrubbed::Clean(0)),
-            scanner => Scan {
-                log_tail: segment.head.log_tail,
-                scanner: scanner?,
-                segment: Arc::clone(&segment),
-                end,
-                bad_padding: Vec::new(),
-            },
-        };
-        let head_is_valid = match segment.head_is_valid() {
-            // The read failed because the segment was deleted or replaced meanwhile, which is not
-            // corruption. The `contains_segment` check below skips this segment.
-            Err(_) if !self.log.contains_segment(&segment) => false,
-            Err(err) if err.is_damage() => false,
-            held => held?,
-        };
-        let checkpoint_is_valid = self.checkpoint_is_valid(&segment)?;
-        if !self.log.contains_segment(&segment) {
-            return Ok(Scrubbed::Clean(0));
+        // The next cleaning verifies the checkpoint's backup.
+        self.log.state().backed_up.retain(|index| *index != segment.first_index());
+        let mut found = self.inspect(&segment, chunk);
+        if !matches!(found, Ok((Some(_), true))) {
+            // The files may be in the middle of a deletion or a replacement, which is not damage.
+            let _maintenance = lock(&self.log.maintenance_lock);
+            self.log.alive()?;
+            if !self.log.contains_segment(&segment) {
+                return Ok(Scrubbed::Clean(0));
+            }
+            found = self.inspect(&segment, chunk);
         }
+        let (scanner, checkpoint_is_valid) = found?;
         let path = segment.path.display();
-        if !head_is_valid {
-            return Ok(self.damaged(
-                &segment,
-                DamagedFile::Entries,
-                format!("{path}: segment header is corrupt"),
-            ));
-        }
+        let Some(scanner) = scanner else {
+            let reason = format!("{path}: the file is missing, or its header is corrupt");
+            return Ok(self.damaged(&segment, DamagedFile::Entries, reason));
+        };
+        let (log_tail, bad_padding) = (segment.head.log_tail, Vec::new());
+        let scan = Scan { log_tail, scanner, segment: Arc::clone(&segment), end, bad_padding };
         // Store the scan before reporting a corrupt checkpoint, so that the next step still
         // verifies the segment's entries.
         self.scan = Some(scan);
         if !checkpoint_is_valid {
             let is_first = self.log.state().starts_from(segment.first_index());
             let place = if is_first { DamagedFile::FirstStart } else { DamagedFile::Start };
-            return Ok(self.damaged(&segment, place, format!("{path}: checkpoint is corrupt")));
+            return Ok(self.damaged(
+                &segment,
+                place,
+                format!("{path}: checkpoint is corrupt or missing"),
+            ));
         }
         Ok(Scrubbed::Clean(Head::BYTES as u64))
+    }
+
+    /// Returns a scanner if the segment's header is valid, and whether its checkpoint is.
+    fn inspect(&self, segment: &Segment, chunk: usize) -> Result<(Option<Scanner>, bool), Error> {
+        let scanner = segment.scan_if_exists(chunk)?;
+        let head_is_valid = match segment.head_is_valid() {
+            Err(err) if err.is_damage() => false,
+            is_valid => is_valid?,
+        };
+        Ok((scanner.filter(|_| head_is_valid), self.checkpoint_is_valid(segment)?))
     }
 
     fn checkpoint_is_valid(&self, segment: &Segment) -> Result<bool, Error> {
@@ -171,7 +176,7 @@ impl Scrub {
         }
         match self.log.checkpoint_at(segment.first_index()) {
             Ok(checkpoint) => Ok(checkpoint.frontier == segment.head.log_tail),
-            Err(Error::Corrupt { .. }) => Ok(false),
+            Err(err) if err.is_damage() => Ok(false),
             Err(Error::Gone { .. }) => Ok(true),
             Err(err) => Err(err),
         }

@@ -92,6 +92,8 @@ pub(super) struct State {
     pub(super) unindexed: VecDeque<Arc<Segment>>,
     /// Checkpoints that still have to be written.
     pub(super) checkpoints: BTreeMap<LogIndex, Checkpoint>,
+    /// The checkpoints whose backups are known to be intact.
+    pub(super) backed_up: Vec<LogIndex>,
     pub(super) poison: Option<Arc<io::Error>>,
     /// Whether a full disk fails the log permanently, instead of making writes wait for space.
     pub(super) fails_when_full: bool,

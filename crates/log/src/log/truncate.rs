@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tidelog_types::{LogIndex, canary};
 
+use super::checkpoint_backups::BACKUP;
 use super::compacted::Compacted;
 use super::create::{build, switch};
 use super::flush::DiskFull;
@@ -189,7 +190,7 @@ impl Log {
         let disk = &*self.env.disk;
         for segment in purged {
             self.discard(segment)?;
-            remove_files(disk, &segment.path, &["idx", "start", CORRUPT_COPY])?;
+            remove_files(disk, &segment.path, &["idx", "start", BACKUP, CORRUPT_COPY])?;
         }
         Ok(())
     }
@@ -242,6 +243,7 @@ impl Log {
             state.planned.clear();
             state.unindexed.clear();
             state.checkpoints.clear();
+            state.backed_up.clear();
             state.recycled_files.clear();
             state.log_tail = checkpoint.frontier;
             state.written = checkpoint.frontier;

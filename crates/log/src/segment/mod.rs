@@ -316,6 +316,14 @@ impl Segment {
         Ok(Scanner::new(file, self.head.generation, start, end, chunk).since(truncations))
     }
 
+    /// Like [`Segment::scan_separately`], but returns `None` if the file is missing.
+    pub(crate) fn scan_if_exists(&self, chunk: usize) -> Result<Option<Scanner>, Error> {
+        match self.scan_separately(chunk) {
+            Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+            scanner => scanner.map(Some),
+        }
+    }
+
     /// Whether the header on disk still matches the one in memory. It opens a separate file handle.
     /// May block.
     pub(crate) fn head_is_valid(&self) -> Result<bool, Error> {

@@ -300,7 +300,7 @@ impl Machine {
         self.append_time = self.append_time.max(append_time);
     }
 
-    fn append(
+    pub(super) fn append(
         &mut self,
         append_time: Timestamp,
         batches: &[batch::Info],

@@ -69,6 +69,7 @@ mod eviction_tests;
 mod machine;
 mod overlay;
 mod producers;
+mod rebuild;
 mod sequencer;
 mod snapshot;
 mod stable_times;

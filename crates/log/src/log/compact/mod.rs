@@ -146,6 +146,28 @@ impl Compaction {
         matches!(self.phase, Phase::Survey(_)) || self.has_merges()
     }
 
+    /// How much more disk space the pass may take before it frees any. Does no I/O.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes_needed(&self) -> u64 {
+        match &self.phase {
+            Phase::Survey(survey) => survey.bytes_needed(),
+            Phase::Write(rewrite) | Phase::Merge(rewrite) => {
+                rewrite.old_bytes().saturating_sub(rewrite.bytes())
+            }
+            Phase::Segment(_) | Phase::Check { .. } | Phase::Over => 0,
+        }
+    }
+
+    /// Makes the pass cover only the keys that fit in memory, instead of sorting them on disk. Returns
+    /// `false` if that saves no space. Blocks.
+    #[doc(hidden)]
+    pub fn keep_keys_in_memory(&mut self) -> bool {
+        let Phase::Survey(survey) = &mut self.phase else { return false };
+        survey.restart_in_memory(&self.log);
+        true
+    }
+
     /// Continues the compaction pass, processing about `bytes` bytes of the log. Blocks.
     ///
     /// # Errors

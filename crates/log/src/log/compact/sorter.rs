@@ -51,6 +51,10 @@ impl Sorter {
         self.table_bytes >= self.bytes_max
     }
 
+    pub(super) const fn is_near_spill(&self) -> bool {
+        self.has_spilled() || self.table_bytes >= self.bytes_max / 2
+    }
+
     pub(super) const fn has_spilled(&self) -> bool {
         self.writer.is_some()
     }

@@ -74,6 +74,17 @@ impl Survey {
         *self = Self::new(log, self.goal, self.limits);
     }
 
+    pub(super) fn restart_in_memory(&mut self, log: &Arc<Log>) {
+        self.restart(log);
+        self.may_spill = false;
+    }
+
+    /// The disk space for the next spill, if one is likely.
+    pub(super) fn bytes_needed(&self) -> u64 {
+        let is_likely = self.may_spill && self.sorter.is_near_spill();
+        if is_likely { self.limits.keys_bytes_max as u64 } else { 0 }
+    }
+
     /// Does one step, and returns the result after the last.
     pub(super) fn step(&mut self, reads: &mut Reads) -> Result<Option<Rule>, Error> {
         let next = match std::mem::replace(&mut self.stage, Stage::NewKeys) {
@@ -91,8 +102,7 @@ impl Survey {
         };
         match next {
             Err(Error::Io { source, .. }) if is_full(&source) && self.may_spill => {
-                self.restart(&reads.log);
-                self.may_spill = false;
+                self.restart_in_memory(&reads.log);
             }
             next => self.stage = next?,
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{Names, Recovery};
 use crate::error::OpenError;
+use crate::log::checkpoint_backups::BACKUP;
 use crate::log::file_name;
 use crate::log::release::Released;
 use crate::segment::Segment;
@@ -19,9 +20,11 @@ impl Recovery<'_> {
         let Some(end) = segment.head.merged_end else { return Ok(()) };
         let first = segment.first_index();
         let mut obsolete = Vec::new();
-        for (files, from, extension) in
-            [(&mut names.logs, first.next(), "log"), (&mut names.checkpoints, first, "start")]
-        {
+        for (files, from, extension) in [
+            (&mut names.logs, first.next(), "log"),
+            (&mut names.checkpoints, first, "start"),
+            (&mut names.backups, first, BACKUP),
+        ] {
             for index in Vec::from_iter(files.range(from..end).copied()) {
                 files.remove(&index);
                 obsolete.push(self.dir.join(file_name(index, extension)));

@@ -17,6 +17,7 @@
 //! marker file (see [`super::torn`]). The replica then compares its log with the other replicas
 //! before it votes.
 
+mod checkpoints;
 mod merged;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -24,9 +25,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tidelog_types::{LogIndex, RaftGroupId, canary};
 
+use super::checkpoint_backups::BACKUP;
 use super::compacted::Compacted;
 use super::create::finish_switch;
 use super::env::{Config, Env, Opened};
@@ -34,7 +35,6 @@ use super::rewrite::REWRITTEN;
 use super::salvage::UNFINISHED;
 use super::state::State;
 use super::{Log, directory, file_name, torn};
-use crate::checkpoint::{Checkpoint, MalformedCheckpoint};
 use crate::disk::{self, Open};
 use crate::entry::Kind;
 use crate::envelope::Flaw;
@@ -51,6 +51,15 @@ impl Log {
     /// All recovered entries are synced when this returns, even if the previous process was killed
     /// between a write and its fsync.
     pub fn open(env: Env, group: RaftGroupId, config: Config) -> Result<Opened, OpenError> {
+        Self::open_for(env, group, config, Purpose::Open)
+    }
+
+    pub(super) fn open_for(
+        env: Env,
+        group: RaftGroupId,
+        config: Config,
+        purpose: Purpose,
+    ) -> Result<Opened, OpenError> {
         release_from_journal(&env, group)?;
         let unfinished = directory(&env.data, group).join(UNFINISHED);
         let is_unfinished = env.disk.exists(&unfinished);
@@ -58,7 +67,7 @@ impl Log {
             return Err(OpenError::Unfinished { group });
         }
         let mark = env.votes.get(group).map_or(LogIndex::ZERO, |record| record.mark);
-        Self::recover(env, group, config, mark, Purpose::Open)
+        Self::recover(env, group, config, mark, purpose)
     }
 
     /// Recovers the log. `mark` is the index below which all entries are known to have been synced.
@@ -116,6 +125,8 @@ pub(super) enum Purpose {
     /// rejoins its Raft group. So if recovery discards an incomplete last write, it need not record
     /// that in a marker file.
     Salvage,
+    /// Like `Open`, but the caller replaces all checkpoints.
+    Rebuild,
 }
 
 struct Recovery<'a> {
@@ -135,6 +146,7 @@ struct Names {
     logs: BTreeSet<LogIndex>,
     checkpoints: BTreeSet<LogIndex>,
     indexes: BTreeSet<LogIndex>,
+    backups: BTreeSet<LogIndex>,
 }
 
 impl Recovery<'_> {
@@ -174,6 +186,7 @@ impl Recovery<'_> {
                 "log" => names.logs.insert(index),
                 "start" => names.checkpoints.insert(index),
                 "idx" => names.indexes.insert(index),
+                BACKUP => names.backups.insert(index),
                 "tmp" => {
                     disk.remove_file(&path).map_err(self.io("remove", &path))?;
                     continue;
@@ -262,6 +275,9 @@ impl Recovery<'_> {
         for index in names.indexes.difference(&names.logs) {
             remove(*index, "idx")?;
         }
+        for index in names.backups.difference(&names.logs) {
+            remove(*index, BACKUP)?;
+        }
         for index in names.checkpoints.difference(&names.logs) {
             if *index > first {
                 return Err(self
@@ -270,73 +286,6 @@ impl Recovery<'_> {
             remove(*index, "start")?;
         }
         Ok(())
-    }
-
-    /// Verifies the checkpoint files of all segments. Returns the position in `segments` of the
-    /// newest segment whose checkpoint is valid.
-    fn load_checkpoints(
-        &mut self,
-        names: &Names,
-        segments: &VecDeque<Arc<Segment>>,
-    ) -> Result<usize, OpenError> {
-        let mut base = 0;
-        let is_only_start = |n: usize| {
-            segments[n - 1].is_merged()
-                && names.checkpoints.last() == Some(&segments[n].first_index())
-        };
-        for (n, segment) in segments.iter().enumerate() {
-            let index = segment.first_index();
-            if segment.is_merged() {
-                continue;
-            }
-            if index == LogIndex::ZERO {
-                segment.set_has_checkpoint();
-                continue;
-            }
-            if names.checkpoints.contains(&index) {
-                let path = segment.path_with("start");
-                match self.load_checkpoint(segment)? {
-                    Ok(()) => {
-                        segment.set_has_checkpoint();
-                        base = n;
-                        continue;
-                    }
-                    // This checkpoint is corrupt, but the log needs only its first segment's
-                    // checkpoint, so delete the file. The state machine recreates it if it applies
-                    // this part of the log again.
-                    Err(_) if n > 0 && !is_only_start(n) => {
-                        self.env.disk.remove_file(&path).map_err(self.io("remove", &path))?;
-                        self.damaged_starts.push(index);
-                    }
-                    Err(reason) => {
-                        let index = Some(index);
-                        return Err(OpenError::Corrupt { path, position: 0, index, reason });
-                    }
-                }
-            } else if n == 0 {
-                let reason = "the first segment's checkpoint is missing".to_owned();
-                return Err(self.corrupt(segment, 0, Some(index), reason));
-            }
-        }
-        Ok(base)
-    }
-
-    fn load_checkpoint(&self, segment: &Segment) -> Result<Result<(), String>, OpenError> {
-        let path = segment.path_with("start");
-        let bytes = match disk::read_all(&*self.env.disk, &path) {
-            Ok(bytes) => bytes,
-            Err(err) if disk::is_unreadable(&err) => return Ok(Err(err.to_string())),
-            Err(err) => return Err(self.io("read", &path)(err)),
-        };
-        Ok(match Checkpoint::decode(&Bytes::from(bytes)) {
-            Ok(checkpoint) if checkpoint.frontier == segment.head.log_tail => Ok(()),
-            Ok(_) => Err("snapshot file does not match its segment".to_owned()),
-            Err(MalformedCheckpoint::NewerFormat(format)) => {
-                let supported = Checkpoint::FORMAT;
-                return Err(OpenError::NewerFormat { path, format, supported });
-            }
-            Err(MalformedCheckpoint::Damaged(reason)) => Err(reason.to_owned()),
-        })
     }
 
     /// Verifies the entries of `segments[base..]`, and truncates an incomplete last write. Returns
@@ -390,7 +339,7 @@ impl Recovery<'_> {
                     position = entry.end;
                     // The mark includes entries that were synced only in the journal. If their
                     // replay failed, the log is salvaged, and they may be only in the page cache.
-                    if self.purpose == Purpose::Open && log_tail.next_index() <= self.mark {
+                    if self.purpose != Purpose::Salvage && log_tail.next_index() <= self.mark {
                         safe_end = position;
                     }
                     continue;
@@ -427,7 +376,7 @@ impl Recovery<'_> {
             }
             let bytes =
                 segment::torn_bytes(&*file, generation, position, end).map_err(read_error)?;
-            if bytes > 0 && self.purpose == Purpose::Open {
+            if bytes > 0 && self.purpose != Purpose::Salvage {
                 let marked = torn::write_marker(&*self.env.disk, &self.dir);
                 marked.map_err(
                     self.io("record that an incomplete write was discarded in", &self.dir),

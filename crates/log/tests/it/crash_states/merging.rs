@@ -1,19 +1,21 @@
-//! A crash at any point of a merge, or of the installation of a copy, loses no record.
+//! A crash at any point of a merge, of the installation of a copy, or of the repair of a lost file loses
+//! no record.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tidelog_log::disk::Disk;
+use tidelog_log::disk::{Disk, Open};
 use tidelog_log::flusher::InlineFlusher;
 use tidelog_log::sim::{Op, SimDisk, Timeline};
 use tidelog_log::{Compacted, Log, LogTail, Scrub, Scrubbed};
+use tidelog_types::Offset;
 
 use super::liar::{Skipped, SkippingDisk};
 use super::{brief, plans};
 use crate::compaction::read_from;
 use crate::merging::{compact_and_release, copy, random_log, shrink};
-use crate::support::{Node, compact, data};
+use crate::support::{Node, compact, data, dir, path};
 
 /// The end of a log, and the values that a consumer's table would have. Records without a key are listed
 /// by their offsets.
@@ -21,7 +23,7 @@ type View = (LogTail, BTreeMap<String, Option<String>>);
 
 fn view(log: &Log) -> View {
     let mut table = BTreeMap::new();
-    for (offset, (key, value)) in read_from(log, 0) {
+    for (offset, (key, value)) in read_from(log, log.log_start().0) {
         table.insert(key.unwrap_or(offset.to_string()), value);
     }
     table.retain(|_, value| value.is_some());
@@ -109,4 +111,59 @@ fn every_crash_state_of_a_copy_recovers() {
     let install = |log: &Arc<Log>| copy(&leader, log).install().unwrap();
     println!("figure crash states: {}", crash_states(None, install).unwrap());
     crash_states(Some(Skipped::DataDirectory), install).unwrap_err();
+}
+
+#[test]
+fn every_crash_state_of_a_repair_of_the_first_segment_recovers() {
+    for is_merged in [false, true] {
+        let [sim, peer] = [(); 2].map(|()| SimDisk::new());
+        let [log, whole] = [&sim, &peer].map(|disk| random_log(&Node::start(disk), 7, 40));
+        if is_merged {
+            shrink(&log);
+        }
+        log.retire();
+        sim.remove_file(&path(0, "log")).unwrap();
+        let log = Node::start(&sim).open().log;
+        let (timeline, before) = (sim.timeline(), view(&log));
+        assert!(log.log_start() > Offset::ZERO);
+
+        sim.record();
+        let mut repair = log.repair_prefix(Offset::ZERO).unwrap();
+        while !repair.wanted().is_empty() {
+            let wanted = repair.wanted();
+            repair.push(whole.read_shared(wanted.start, wanted.end, 900).unwrap()).unwrap();
+        }
+        repair.finish().unwrap();
+        let allowed = [before, view(&whole)];
+        enumerate(timeline, &sim.recorded(), &allowed, true, &mut HashSet::new()).unwrap();
+        check(&SimDisk::of(sim.with_durable(Clone::clone)), &allowed[1..]).unwrap();
+    }
+}
+
+/// Only the loss of a first segment may go unnoticed here, because it looks like retention.
+#[test]
+fn a_lost_or_emptied_file_of_a_merged_log_is_harmless_or_found() {
+    let sim = SimDisk::new();
+    let node = Node::start(&sim);
+    let log = random_log(&node, 7, 60);
+    shrink(&log);
+    log.back_up_checkpoints().unwrap();
+    node.env.votes.tick();
+    let (whole, names) = ([view(&log)], sim.list(&dir()).unwrap());
+    assert!(names.iter().any(|name| name.ends_with(".backup")), "{names:?}");
+    for (name, is_emptied) in names.iter().flat_map(|name| [(name, false), (name, true)]) {
+        let (damaged, file) = (SimDisk::of(sim.image()), dir().join(name));
+        damaged.remove_file(&file).unwrap();
+        if is_emptied {
+            damaged.open(&file, Open::Create).unwrap();
+        }
+        if !name.ends_with(".log") {
+            let timeline = damaged.timeline();
+            damaged.record();
+            check(&damaged, &whole).unwrap_or_else(|err| panic!("{name}: {err}"));
+            enumerate(timeline, &damaged.recorded(), &whole, false, &mut HashSet::new()).unwrap();
+        } else if let Ok(opened) = Node::start(&damaged).try_open() {
+            assert!(file == path(0, "log") && opened.log.log_start() > Offset::ZERO, "{name}");
+        }
+    }
 }
