@@ -41,7 +41,7 @@ impl Network {
         ip(&["address", "add", &format!("{}/24", self.address(CLIENTS)), "dev", &bridge])?;
         ip(&["link", "set", &bridge, "up"])?;
         for id in 1..=self.brokers {
-            let (space, cable) = (self.space(id), format!("{}c{id}", self.name));
+            let (space, cable) = (self.space(id), self.cable(id));
             ip(&["netns", "add", &space])?;
             let end = ["peer", "name", "eth0", "address", &self.hardware(id), "netns", &space];
             ip(&[&["link", "add", &cable, "type", "veth"], &end[..]].concat())?;
@@ -91,6 +91,22 @@ impl Network {
         ip(&["-n", &self.space(from), "route", "flush", "table", "100"]).unwrap();
     }
 
+    /// Limits the rate of all packets to a broker, such as to `10mbit`.
+    pub(crate) fn limit(&self, to: u32, rate: &str) {
+        let bucket = ["tbf", "rate", rate, "burst", "16kb", "latency", "50ms"];
+        let mut tc = Command::new("tc");
+        let added = tc.args(["qdisc", "add", "dev", &self.cable(to), "root"]).args(bucket).output();
+        assert!(added.as_ref().is_ok_and(|added| added.status.success()), "{added:?}");
+    }
+
+    /// The bytes that have passed [`Network::limit`], with their headers.
+    pub(crate) fn bytes_sent_to(&self, to: u32) -> u64 {
+        let shown =
+            Command::new("tc").args(["-s", "-j", "qdisc", "show", "dev", &self.cable(to)]).output();
+        let shown: serde_json::Value = serde_json::from_slice(&shown.unwrap().stdout).unwrap();
+        shown[0]["bytes"].as_u64().unwrap()
+    }
+
     /// Undoes all calls to [`Network::cut`].
     pub(crate) fn heal(&self) {
         for from in self.hosts() {
@@ -118,6 +134,11 @@ impl Network {
 
     fn bridge(&self) -> String {
         format!("{}b", self.name)
+    }
+
+    /// The bridge's end of a broker's cable.
+    fn cable(&self, id: u32) -> String {
+        format!("{}c{id}", self.name)
     }
 
     fn space(&self, id: u32) -> String {

@@ -144,6 +144,12 @@ impl Entry {
         }
     }
 
+    /// The size of the entry's record batches.
+    pub(crate) fn record_bytes(&self) -> usize {
+        let EntryPayload::Normal(Proposal::Records(records)) = &self.payload else { return 0 };
+        records.batches.iter().map(|batch| batch.bytes as usize).sum()
+    }
+
     /// The entry's term and index.
     pub(crate) fn position(&self) -> LogPosition {
         LogPosition { term: Term(self.leader.term), index: LogIndex(self.index) }
@@ -182,13 +188,29 @@ pub(crate) struct SnapshotData {
     pub(crate) checkpoint: log::Checkpoint,
     /// The base offsets of the sender's segments with those records.
     pub(crate) segments: Vec<Offset>,
+    /// The size of those segments, or 0 if the sender did not report it.
+    pub(crate) segment_bytes: u64,
     /// The receiver's copy of them, unless its log has them already.
     pub(crate) copy: Option<Arc<log::CopiedLog>>,
 }
 
+impl SnapshotData {
+    pub(crate) fn with_records_of(log: &log::Log, checkpoint: log::Checkpoint) -> Self {
+        let end = checkpoint.frontier.next_offset;
+        let segments = log.snapshot_segments(end);
+        let segment_bytes = segments.first().map_or(0, |start| log.bytes_of(*start..end));
+        Self { checkpoint, segments, segment_bytes, copy: None }
+    }
+
+    /// The offset at which the receiver's log will start.
+    pub(crate) fn first_offset(&self) -> Offset {
+        self.segments.first().copied().unwrap_or(self.checkpoint.frontier.next_offset)
+    }
+}
+
 impl From<log::Checkpoint> for SnapshotData {
     fn from(checkpoint: log::Checkpoint) -> Self {
-        Self { checkpoint, segments: Vec::new(), copy: None }
+        Self { checkpoint, segments: Vec::new(), segment_bytes: 0, copy: None }
     }
 }
 

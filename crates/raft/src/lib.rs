@@ -81,6 +81,8 @@
 //! Raft assumes that a node never loses what it has stored (thesis 3.8). Real disks do, so:
 //!
 //! - A scrubber rereads all logs, and repairs corrupt closed segments from other replicas.
+//! - A replica whose log starts after the replicated log start offset has lost its oldest segments. It
+//!   fetches those records from another replica, and until then sends no snapshot.
 //! - A replica with other corruption is quarantined ([`Error::Quarantined`]) until it has copied
 //!   the leader's whole log ([`Node::repair`]). So is a replica that acked before fsync and then
 //!   lost power.
@@ -98,6 +100,8 @@
 //! - A running replica applies entries in index order without gaps, and its high watermark and log
 //!   start offset never decrease.
 //! - Consumers read only below the high watermark.
+//! - A move removes a voter only after a majority of the new voters has reported a complete log.
+//! - Every copy, repair, move and compaction reserves its disk space first.
 //! - A failed fsync is never retried. It stops the replica.
 //! - No safety property depends on a wall clock or a lease.
 //!
@@ -178,6 +182,8 @@ pub use store::group_changes::GroupChange;
 #[doc(hidden)]
 pub use store::log_store::REPLICA_CLOSED;
 pub use store::machines::Progress;
+#[doc(hidden)]
+pub use store::space_budget::NoSpace;
 pub use throttle::Throttle;
 pub use throttle::background::{BackgroundLimits, ReadPause};
 pub use tidelog_log::Read;

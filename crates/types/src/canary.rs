@@ -129,11 +129,15 @@ pub enum Canary {
     ReadTrustsHeartbeats,
     /// A follower installs a compacted partition's snapshot without copying its records.
     SnapshotWithoutRecords,
+    /// A replica takes the loss of its oldest segments for retention.
+    LogStartTrusted,
+    /// A broker writes a copy of a partition without reserving its disk space.
+    CopyNotReserved,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 59] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -191,6 +195,8 @@ impl Canary {
         Self::AbsentReplicaConfirms,
         Self::ReadTrustsHeartbeats,
         Self::SnapshotWithoutRecords,
+        Self::LogStartTrusted,
+        Self::CopyNotReserved,
     ];
 
     /// Finds a bug by name, ignoring case.

@@ -166,6 +166,11 @@ impl Cluster {
 
     /// Starts three voters and a spare on simulated disks, with a partition that is compacted eagerly.
     pub(crate) async fn compacting() -> Self {
+        Self::compacting_above(0).await
+    }
+
+    /// Like [`Self::compacting`], with a minimum of `free_min` free bytes.
+    pub(crate) async fn compacting_above(free_min: u64) -> Self {
         let compaction = Some(CompactionPolicy {
             dirty_permille_min: 0,
             lag_min: Duration::ZERO,
@@ -182,6 +187,7 @@ impl Cluster {
             Self::reserved_in(4, config, TempDir::new().unwrap(), World::simulated, Timings::Usual)
                 .await;
         cluster.initial_voters.pop_last();
+        cluster.free_min = free_min;
         cluster.clean_every = Some(Duration::from_millis(10));
         cluster.start_all().await;
         cluster
@@ -195,6 +201,19 @@ impl Cluster {
         let mut cluster = Self::reserved_in(1, config, dir, World::simulated, timings).await;
         cluster.free_min = free_min;
         cluster.clean_every = Some(Duration::from_secs(3_600));
+        cluster.start_all().await;
+        cluster
+    }
+
+    /// Starts `nodes` nodes on simulated disks with a minimum of `free_min` free bytes. The first three
+    /// have a partition with small segments.
+    pub(crate) async fn with_small_disks(nodes: u32, free_min: u64) -> Self {
+        let config = PartitionConfig { segment_bytes: 4 * 1024, ..PartitionConfig::default() };
+        let (dir, timings) = (TempDir::new().unwrap(), Timings::Usual);
+        let mut cluster = Self::reserved_in(nodes, config, dir, World::simulated, timings).await;
+        cluster.initial_voters.retain(|node| node.broker.0 <= 3);
+        cluster.free_min = free_min;
+        cluster.clean_every = Some(Duration::from_millis(50));
         cluster.start_all().await;
         cluster
     }

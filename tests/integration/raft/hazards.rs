@@ -125,7 +125,7 @@ async fn leader_whose_transfer_reached_nobody_is_replaced_while_reads_go_on() {
 
 /// One connection per Raft group and peer would add up to thousands.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_groups_share_one_connection_per_ordered_pair_of_nodes() {
+async fn all_groups_share_two_connections_per_ordered_pair_of_nodes() {
     const GROUPS: u32 = 20;
     let cluster = Cluster::simulated(3, Timings::Usual).await;
     cluster.leader().await;
@@ -146,7 +146,7 @@ async fn all_groups_share_one_connection_per_ordered_pair_of_nodes() {
         .await;
     }
     for (id, world) in &cluster.worlds {
-        assert_eq!(world.open.load(Ordering::Relaxed), voters.len() - 1, "of node {id}");
+        assert_eq!(world.open.load(Ordering::Relaxed), 2 * (voters.len() - 1), "of node {id}");
     }
 }
 

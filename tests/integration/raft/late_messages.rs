@@ -28,11 +28,11 @@ fn append(leader: NodeId, term: Term, prev: LogPosition, at: LogPosition, n: usi
         ..RaftEntry::default()
     };
     RequestBody::Append(AppendRequest {
-        acked: None,
         vote: Some(RaftVote { term: term.0, node: leader.to_u64(), committed: true }),
         prev: Some(wire(prev)),
         commit: None,
         entries: vec![entry],
+        ..AppendRequest::default()
     })
 }
 

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use tidelog_log::disk::Disk;
 use tidelog_log::dump;
 use tidelog_types::batch::{self, Builder, Codec, NewRecord};
 use tidelog_types::{NodeId, Offset, ProducerEpoch, ProducerId};
 
 use crate::cluster::{Cluster, until};
 use crate::repair::{disk, flip, scrub, segments};
+use crate::small_disks::{FREE_MIN, leave};
 
 /// Keys retire over time, so some of the oldest records survive.
 fn key(offset: u64) -> Vec<u8> {
@@ -18,11 +20,15 @@ fn key(offset: u64) -> Vec<u8> {
 
 /// The only batch of its producer.
 fn update(offset: u64) -> Bytes {
+    with_key(offset, &key(offset), 100)
+}
+
+fn with_key(offset: u64, key: &[u8], value_bytes: usize) -> Bytes {
     let mut builder = Builder::new();
     builder
         .push(&NewRecord {
-            key: Some(&key(offset)),
-            value: Some(&[7; 100]),
+            key: Some(key),
+            value: Some(&vec![7; value_bytes]),
             ..NewRecord::default()
         })
         .unwrap();
@@ -144,4 +150,47 @@ async fn entries_that_the_others_have_merged_are_repaired_by_offset() {
     check(&cluster, 4, 150).await;
     until("it is repaired", || cluster.running[&node(3)].node.stats().damage_repaired > 0).await;
     check(&cluster, 3, 150).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_merged_segment_is_restored_online() {
+    let mut cluster = merged_cluster().await;
+    cluster.kill(node(2)).await;
+    disk(&cluster, node(2)).remove_file(&segments(&cluster, node(2))[0]).unwrap();
+    cluster.restart(node(2)).await;
+    until("it is repaired", || cluster.running[&node(2)].node.stats().damage_repaired > 0).await;
+    check(&cluster, 2, 150).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_does_not_fit_beside_the_old_log_replaces_it_without_using_the_reserve() {
+    let mut cluster = Cluster::compacting_above(FREE_MIN).await;
+    let write_unique = async |cluster: &Cluster, offsets: Range<u64>| {
+        for offset in offsets {
+            cluster.produce_batch(with_key(offset, &offset.to_be_bytes(), 2_000)).await;
+        }
+    };
+    write_unique(&cluster, 0..100).await;
+    let is_merged = |cluster: &Cluster, id, from_end: usize| {
+        let files = segments(cluster, id);
+        let file = dump::segment(&disk(cluster, id), &files[files.len() - from_end]);
+        file.is_ok_and(|file| file.merged_end().is_some())
+    };
+    until("it has merged", || is_merged(&cluster, node(3), 4)).await;
+    let bytes = cluster.partition(node(3)).log_bytes();
+    cluster.kill(node(3)).await;
+    write_unique(&cluster, 100..110).await;
+    let follower = node(3 - cluster.leader().await.broker.0);
+    until("it has merged the new records", || is_merged(&cluster, follower, 3)).await;
+    cluster.transfer_to(follower).await;
+
+    leave(&cluster, node(3), FREE_MIN + bytes / 2).await;
+    cluster.restart(node(3)).await;
+    let (partition, disk) = (cluster.partition(node(3)), disk(&cluster, node(3)));
+    until("it has caught up", || {
+        assert!(disk.free_bytes(&cluster.data(node(3))).unwrap() >= FREE_MIN);
+        partition.watermarks().readable == Offset(110)
+    })
+    .await;
+    assert_eq!(partition.read(Offset::ZERO, 1).await.unwrap().next, Offset(1));
 }

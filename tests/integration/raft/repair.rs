@@ -30,30 +30,30 @@ fn record(n: usize) -> String {
     format!("record {n} {}", "x".repeat(300))
 }
 
-fn records(n: usize) -> Vec<String> {
+pub(crate) fn records(n: usize) -> Vec<String> {
     (0..n).map(record).collect()
 }
 
 /// Returns a cluster whose replicas have several fully synced segments, and the number of records.
-async fn written() -> (Cluster, usize) {
+pub(crate) async fn written() -> (Cluster, usize) {
     written_to(Cluster::of_small_segments().await).await
 }
 
-async fn written_to(cluster: Cluster) -> (Cluster, usize) {
+pub(crate) async fn written_to(cluster: Cluster) -> (Cluster, usize) {
     let last_bytes = |id| {
         let file = segments(&cluster, id).pop().unwrap();
         disk(&cluster, id).file_len(&file).unwrap()
     };
+    let voters = cluster.partition(cluster.leader().await).raft_status().voters;
     let mut count = 0;
-    while count < RECORDS_MIN || cluster.ids().into_iter().any(|id| last_bytes(id) < LAST_BYTES_MIN)
-    {
+    while count < RECORDS_MIN || voters.iter().any(|id| last_bytes(*id) < LAST_BYTES_MIN) {
         cluster.produce(count as i32, &[record(count)]).await;
         count += 1;
-        for id in cluster.ids() {
-            cluster.read(id, Offset(count as u64)).await;
+        for id in &voters {
+            cluster.read(*id, Offset(count as u64)).await;
         }
     }
-    for id in cluster.ids() {
+    for id in voters {
         assert!(segments(&cluster, id).len() >= 4);
     }
     (cluster, count)
@@ -83,7 +83,7 @@ pub(crate) async fn scrub(cluster: &Cluster, id: NodeId) -> tidelog_raft::ScrubR
 }
 
 /// Writes one more record, and reads all on every node.
-async fn goes_on(cluster: &Cluster, sequence: usize) {
+pub(crate) async fn goes_on(cluster: &Cluster, sequence: usize) {
     cluster.produce(sequence as i32, &[record(sequence)]).await;
     for id in cluster.ids() {
         let all = cluster.read(id, Offset(sequence as u64 + 1)).await;

@@ -32,7 +32,8 @@ impl Bandwidth {
     pub(crate) fn carry(&self, bytes: usize, now: Duration) -> Duration {
         let mut link = self.link();
         let Some(rate) = link.bytes_per_second else { return Duration::ZERO };
-        link.free_at = link.free_at.max(now) + Duration::from_micros(bytes as u64 * 1_000_000 / rate);
+        link.free_at =
+            link.free_at.max(now) + Duration::from_micros(bytes as u64 * 1_000_000 / rate);
         link.free_at - now
     }
 

@@ -101,7 +101,7 @@ fn focus(canary: Canary) -> &'static str {
         Canary::EvictsBeforeUpload | Canary::SweepNotFenced | Canary::DeletesBeforeManifest => {
             "--only-tiering"
         }
-        Canary::SnapshotWithoutRecords => "--only-compaction",
+        Canary::SnapshotWithoutRecords | Canary::CopyNotReserved => "--only-compaction",
         _ => "",
     }
 }

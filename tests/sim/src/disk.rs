@@ -311,7 +311,8 @@ impl File for TracedFile {
         self.change(format_args!("write @{position} {}", Digest(slices)), write)?;
         let end = position + slices.iter().map(|slice| slice.len() as u64).sum::<u64>();
         let (node, path) = (&self.disk.node, self.path.display());
-        let is_copy = || self.path.parent().and_then(Path::extension).is_some_and(|dir| dir == "copy");
+        let is_copy =
+            || self.path.parent().and_then(Path::extension).is_some_and(|dir| dir == "copy");
         // A finished copy has the same file handles under another name.
         let exists = || self.disk.disk.exists(&self.path).unwrap_or(false);
         if *self.disk.low_for() > NOTICED_WITHIN && is_copy() && exists() {

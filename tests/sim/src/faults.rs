@@ -226,7 +226,18 @@ impl Injector {
         let copy_at =
             loss.map(|loss| loss.at.saturating_sub(Dice::new(loss.dice, "age").ms(500..10_000)));
         let (earlier, to_restore) = Default::default();
-        Self { faults, next: 0, ends, fired, paired: 0, repeated: 0, copy_at, earlier, to_restore, trace }
+        Self {
+            faults,
+            next: 0,
+            ends,
+            fired,
+            paired: 0,
+            repeated: 0,
+            copy_at,
+            earlier,
+            to_restore,
+            trace,
+        }
     }
 
     /// Starts and ends the faults that are due at `now`.
@@ -257,7 +268,9 @@ impl Injector {
             }
             let is_idle = fault.kind.needs_process() && !machines[fault.broker as usize - 1].runs;
             let applies = begin(&fault, sim, machines, observer);
-            if applies && (fault.kind != Kind::LostFile || self.lose_file(&fault, sim, machines, observer)) {
+            if applies
+                && (fault.kind != Kind::LostFile || self.lose_file(&fault, sim, machines, observer))
+            {
                 self.trace.at(now, format_args!("fault begins {fault}"));
                 self.paired += u32::from(!self.ends.is_empty());
                 if !fault.kind.waits_for_calls() && !is_idle {
@@ -447,7 +460,9 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
     let name = host(fault.broker);
     let machine = &mut machines[fault.broker as usize - 1];
     match fault.kind {
-        Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::Rot | Kind::LostFile => machine.start(sim),
+        Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::Rot | Kind::LostFile => {
+            machine.start(sim)
+        }
         Kind::PowerLossAtOperation => {
             // The scheduled power failure may not have happened yet.
             machine.disk.live_on();

@@ -45,7 +45,8 @@ const OVERLAPPING_PERCENT: u64 = 40;
 const OVERLAPPING_MAX: u64 = 6;
 
 /// The kinds of faults that limit a resource for much of a run, and the names of their random streams.
-const SHORTAGES: [(Kind, &str); 2] = [(Kind::SmallDisk, "small disks"), (Kind::SlowLink, "slow links")];
+const SHORTAGES: [(Kind, &str); 2] =
+    [(Kind::SmallDisk, "small disks"), (Kind::SlowLink, "slow links")];
 
 /// For each such kind, the percentage of seeds that have it.
 const SHORTAGE_PERCENT: u64 = 25;
@@ -395,7 +396,8 @@ impl Plan {
         if !faults.iter().any(|fault| fault.kind.is_lasting()) {
             faults.extend(self.draw_lost_file());
         }
-        faults.extend(SHORTAGES.into_iter().flat_map(|(kind, name)| self.draw_shortage(kind, name)));
+        faults
+            .extend(SHORTAGES.into_iter().flat_map(|(kind, name)| self.draw_shortage(kind, name)));
         faults.sort_by_key(|fault| fault.at);
         faults
     }

@@ -71,6 +71,9 @@ pub struct Health {
     pub remote_warnings: Vec<String>,
     /// The limits that brokers have reached in the last five minutes.
     pub limit_warnings: Vec<String>,
+    /// One line for each replica that is out of service or has lost records, and for each copy that
+    /// waits for disk space.
+    pub storage_warnings: Vec<String>,
     /// One line for each rack whose loss would stop a Raft group, and for brokers that lack a rack or
     /// a network that others have. They don't affect the status.
     pub placement_warnings: Vec<String>,
@@ -172,6 +175,7 @@ impl Health {
             mirror_warnings: health.mirror_warnings,
             remote_warnings: health.remote_warnings,
             limit_warnings: health.limit_warnings,
+            storage_warnings: health.storage_warnings,
             placement_warnings: health.placement_warnings,
             replacements: health.replacements.into_iter().map(BrokerReplacement::from).collect(),
             under_replicated: partitions(&health.under_replicated)?,

@@ -113,6 +113,8 @@ pub struct PartitionDescription {
     pub replicas: Vec<BrokerId>,
     /// The replicas whose brokers are alive.
     pub alive_replicas: Vec<BrokerId>,
+    /// The replicas whose brokers are alive, but that lag, have lost records or are out of service.
+    pub out_of_sync_replicas: Vec<BrokerId>,
     /// The replicas that a reassignment is removing.
     pub leaving_replicas: Vec<BrokerId>,
     /// The replicas that a reassignment is adding. They are not voters yet.
@@ -203,6 +205,7 @@ impl From<v1::PartitionDescription> for PartitionDescription {
             leader: partition.leader.map(LeaderInfo::from),
             replicas: brokers(partition.replicas),
             alive_replicas: brokers(partition.alive_replicas),
+            out_of_sync_replicas: brokers(partition.out_of_sync_replicas),
             leaving_replicas: brokers(partition.leaving_replicas),
             joining_replicas: brokers(partition.joining_replicas),
         }

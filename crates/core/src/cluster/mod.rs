@@ -20,6 +20,7 @@ pub(crate) mod log_names;
 pub(crate) mod opening;
 pub(crate) mod producer_ids;
 pub(crate) mod propose;
+pub(crate) mod replication;
 pub(crate) mod route;
 mod survey;
 pub(crate) mod view;

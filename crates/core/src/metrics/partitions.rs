@@ -7,7 +7,6 @@ use super::catalogue as m;
 use super::page::Page;
 use crate::cluster::Cluster;
 use crate::limits;
-use crate::operations::health::is_under_replicated;
 use crate::operations::placement::rack_dependents;
 
 /// How many replicas are read before the task yields to the runtime.
@@ -50,7 +49,7 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
             led += 1;
             let partition = machine.partition(replica.group);
             under += u64::from(partition.is_some_and(|partition| {
-                is_under_replicated(cluster, &machine, &live, replica.group, partition)
+                cluster.replication(&machine, &live, replica.group, partition).is_under_replicated()
             }));
         }
         let Some(partition) = replica.partition() else { continue };

@@ -7,8 +7,7 @@ use tidelog_proto::v1::{
     AwaitedBroker, ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink,
     TopicPartition,
 };
-use tidelog_state::metadata::{Machine, Partition};
-use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId, plural};
+use tidelog_types::{NodeId, PartitionId, RaftGroupId, plural};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -116,6 +115,7 @@ struct Problems {
     mirror_warnings: Vec<String>,
     remote_warnings: Vec<String>,
     limit_warnings: Vec<String>,
+    storage_warnings: Vec<String>,
     opening: Vec<String>,
 }
 
@@ -134,6 +134,7 @@ impl Problems {
             mirror_warnings: availability.mirror_warnings.clone(),
             remote_warnings: availability.remote_warnings.clone(),
             limit_warnings: availability.limit_warnings.clone(),
+            storage_warnings: availability.storage_warnings.clone(),
             opening: availability.opening.clone(),
             ..self
         }
@@ -158,7 +159,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
             if problems.offline.contains(&group) {
                 leaderless.add(topic.name.as_str(), number);
             }
-            if is_under_replicated(cluster, &machine, &live, group, partition) {
+            if cluster.replication(&machine, &live, group, partition).is_under_replicated() {
                 under.add(topic.name.as_str(), number);
             }
         }
@@ -232,6 +233,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         mirror_warnings: problems.mirror_warnings,
         remote_warnings: problems.remote_warnings,
         limit_warnings: problems.limit_warnings,
+        storage_warnings: problems.storage_warnings,
         placement_warnings: super::placement::warnings(cluster),
         ..ClusterHealthResponse::default()
     }
@@ -272,22 +274,6 @@ fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
         _ => format!("; {raft_groups} Raft groups with a torn tail wait for broker {broker_id}"),
     };
     awaited.iter().map(describe).collect()
-}
-
-/// Whether a partition is under-replicated: one of its brokers is down or refilling, its local
-/// replica is out of service, or a follower lags.
-pub(crate) fn is_under_replicated(
-    cluster: &Cluster,
-    machine: &Machine,
-    live: &BTreeSet<BrokerId>,
-    group: RaftGroupId,
-    partition: &Partition,
-) -> bool {
-    let is_behind =
-        |node: &NodeId| machine.has_removed(*node) || cluster.node.is_lagging(group, *node);
-    partition.replicas.iter().any(|id| !live.contains(id))
-        || partition.voters.iter().any(is_behind)
-        || cluster.hosted.find(group).is_some_and(|replica| replica.leadership().is_none())
 }
 
 #[cfg(test)]

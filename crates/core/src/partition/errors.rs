@@ -103,6 +103,16 @@ pub(crate) fn propose_error(
             );
             Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER)
         }
+        ProposeError::QuorumFull { nodes } => {
+            let brokers = Vec::from_iter(nodes.iter().map(|node| node.broker.to_string()));
+            let message = format!(
+                "too few replicas of {} have free disk space (below storage.free_min: broker {}): \
+                 writes are rejected until space is freed or the partition is moved",
+                name(),
+                brokers.join(", ")
+            );
+            Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER)
+        }
         // Another replica will take over leadership soon, so the producer should retry.
         ProposeError::DiskHangs => Error::new(ErrorCode::LeaderNotAvailable, err.to_string())
             .with_retry_after(limits::RETRY_AFTER),

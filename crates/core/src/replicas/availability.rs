@@ -26,6 +26,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many replicas are checked before yielding to other tasks.
 const REPLICAS_PER_YIELD: usize = 256;
 
+/// The most lines about damaged replicas and waiting copies.
+const STORAGE_WARNINGS_MAX: usize = 20;
+
 /// The combined reports of several brokers.
 #[derive(Debug, Default)]
 pub(crate) struct Availability {
@@ -38,6 +41,7 @@ pub(crate) struct Availability {
     pub(crate) mirror_warnings: Vec<String>,
     pub(crate) remote_warnings: Vec<String>,
     pub(crate) limit_warnings: Vec<String>,
+    pub(crate) storage_warnings: Vec<String>,
     /// The progress of each broker that is still opening its replicas.
     pub(crate) opening: Vec<String>,
 }
@@ -70,6 +74,8 @@ impl Availability {
         self.queue_warnings.extend(report.queue_warnings);
         self.queue_warnings.truncate(queues::health::WARNINGS_MAX);
         self.limit_warnings.extend(report.limit_warnings);
+        self.storage_warnings.extend(report.storage_warnings);
+        self.storage_warnings.truncate(STORAGE_WARNINGS_MAX);
         self.opening.extend(Some(report.opening).filter(|line| !line.is_empty()));
         self.remote_warnings.extend(report.remote_warnings);
         self.remote_warnings.truncate(tiering::health::WARNINGS_MAX);
@@ -109,6 +115,7 @@ pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailability
         queue_warnings,
         mirror_warnings,
         limit_warnings: core.limits.warnings(cluster.me.broker.0),
+        storage_warnings: storage_warnings(cluster),
         opening: core.opening().unwrap_or_default(),
         remote_warnings: tiering::health::warnings(core, cluster),
         ..Default::default()
@@ -122,6 +129,15 @@ pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailability
         yield_now().await;
     }
     report
+}
+
+fn storage_warnings(cluster: &Cluster) -> Vec<String> {
+    let (machine, broker) = (cluster.machine(), cluster.me.broker);
+    let describe = |(group, problem): (RaftGroupId, String)| match machine.topic(group.topic) {
+        Some(topic) => format!("{}/{} on broker {broker}: {problem}", topic.name, group.partition),
+        None => format!("{group} on broker {broker}: {problem}"),
+    };
+    cluster.node.storage_problems().into_iter().take(STORAGE_WARNINGS_MAX).map(describe).collect()
 }
 
 fn add_replica(report: &mut ReportAvailabilityResponse, replica: &Replica) {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_raft::{QuarantineRequest, with_sources};
+use tidelog_raft::{QuarantineRequest, RepairError, RepairStats, with_sources};
 use tidelog_state::metadata::Command;
 use tidelog_types::RaftGroupId;
 use tokio::time::{Instant, sleep};
@@ -71,7 +71,11 @@ pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: RaftGroupId) {
             warn!(%group, "cannot repair a replica until its current voters are known, retrying");
             continue;
         };
-        match cluster.node.repair(group, &voters).await {
+        let mut repaired = cluster.node.repair(group, &voters).await;
+        if repaired.is_err() && voters == [cluster.me] {
+            repaired = rebuild_checkpoint(&cluster, group).await;
+        }
+        match repaired {
             Ok(stats) => {
                 info!(%group, ?stats, "repaired a quarantined replica");
                 cluster.hosted.remove(group);
@@ -83,4 +87,25 @@ pub(crate) async fn repair_replica(cluster: Arc<Cluster>, group: RaftGroupId) {
             }
         }
     }
+}
+
+/// Rebuilds the checkpoint of an only replica, unless the topic needs state that its records lack.
+async fn rebuild_checkpoint(
+    cluster: &Cluster,
+    group: RaftGroupId,
+) -> Result<RepairStats, RepairError> {
+    let (machine, topic) = (cluster.machine(), group.topic);
+    let needed = [
+        (topic.is_internal(), "its committed offsets"),
+        (machine.queues().on_topic(topic).next().is_some(), "the progress of its queues"),
+        // A topic keeps its archive after tiering is turned off, so its configs prove nothing.
+        (cluster.node.bucket().is_some(), "the list of any remote objects"),
+        (machine.mirrors().mode(topic).is_some(), "its write mode"),
+    ];
+    if let Some((_, state)) = needed.into_iter().find(|(is_needed, _)| *is_needed) {
+        return Err(RepairError::NoHelp(format!(
+            "the Raft group has no other voter, and {state} cannot be rebuilt from its records"
+        )));
+    }
+    cluster.node.rebuild_checkpoint(group).await.map(|()| RepairStats::default())
 }

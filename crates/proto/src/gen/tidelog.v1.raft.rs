@@ -312,6 +312,26 @@ pub struct AppendRequest {
     /// data.
     #[prost(message, optional, tag = "5")]
     pub acked: ::core::option::Option<RaftLogId>,
+    /// Where the partition starts. Absent until the leader has applied an entry of its own term.
+    #[prost(message, optional, tag = "6")]
+    pub start: ::core::option::Option<LogStart>,
+    /// Set only for a learner: the size of the leader's log. The learner reserves the part that it lacks.
+    #[prost(uint64, tag = "7")]
+    pub log_bytes: u64,
+    /// True if the entries are not committed, and the leader admits no more records because too few
+    /// voters have free space. The follower then takes them even if its disk is nearly full.
+    #[prost(bool, tag = "8")]
+    pub completes_quorum: bool,
+}
+/// LogStart is the committed start of a partition, as its leader knows it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogStart {
+    /// The log start offset. A follower may delete the records below it.
+    #[prost(uint64, tag = "1")]
+    pub offset: u64,
+    /// The first offset that every replica must have on its disk. The object store has those between.
+    #[prost(uint64, tag = "2")]
+    pub required: u64,
 }
 /// VoteRequest is Raft's RequestVote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -394,6 +414,9 @@ pub struct ProbeReply {
     /// True if the node is far slower than its peers. It should then not lead partitions.
     #[prost(bool, tag = "11")]
     pub is_slow: bool,
+    /// Whether the node's disk has less free space than storage.free_min. Absent from older versions.
+    #[prost(bool, optional, tag = "12")]
+    pub below_free_min: ::core::option::Option<bool>,
 }
 /// Beat is a coalesced heartbeat. It covers the Raft groups in which the caller is the leader and
 /// the receiver is a member.
@@ -409,7 +432,8 @@ pub struct Beat {
     /// understands BeatReply.absent.
     #[prost(bool, tag = "3")]
     pub has_list: bool,
-    /// The live voters that lag, in all Raft groups that the caller leads.
+    /// The live voters that lag, in all Raft groups that the caller leads. Also the caller's own replicas
+    /// that are out of service or have lost records.
     #[prost(message, repeated, tag = "4")]
     pub lagging: ::prost::alloc::vec::Vec<LaggingVoter>,
     /// True if this is not a heartbeat, and only asks whether the receiver is still in the terms of
@@ -558,6 +582,12 @@ pub struct SnapshotHeader {
     /// records with ReadLog before it responds.
     #[prost(uint64, repeated, tag = "5")]
     pub segments: ::prost::alloc::vec::Vec<u64>,
+    /// The size of those segments. 0 if not reported.
+    #[prost(uint64, tag = "6")]
+    pub segment_bytes: u64,
+    /// As in AppendRequest. The follower refuses a snapshot that starts after the required offset.
+    #[prost(message, optional, tag = "7")]
+    pub start: ::core::option::Option<LogStart>,
 }
 /// InstallSnapshotResponse is the follower's response to a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -632,6 +662,12 @@ pub struct ReadLogHeader {
     /// How long a throttled learner must wait before its next read by offset.
     #[prost(uint64, tag = "8")]
     pub pause_ms: u64,
+    /// The size of the log. In a read by offset, that of the segments with the requested offsets.
+    #[prost(uint64, tag = "9")]
+    pub log_bytes: u64,
+    /// True if the replica has lost records or has corrupt ones, or cannot tell yet.
+    #[prost(bool, tag = "10")]
+    pub is_incomplete: bool,
 }
 /// SurveyRequest asks for the status of a broker's replicas.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -920,6 +956,9 @@ pub struct ReportAvailabilityResponse {
     /// While the broker opens its replicas after a start, its progress in one line. Otherwise empty.
     #[prost(string, tag = "7")]
     pub opening: ::prost::alloc::string::String,
+    /// As in ClusterHealthResponse, for this broker's replicas.
+    #[prost(string, repeated, tag = "8")]
+    pub storage_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// TornTailWait is a replica that discarded an incomplete write, and waits for other voters to tell
 /// whether that write was committed.

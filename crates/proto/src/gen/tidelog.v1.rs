@@ -678,6 +678,10 @@ pub struct ClusterHealthResponse {
     /// How many leaderships are yet to return to a live preferred replica. They don't affect `status`.
     #[prost(uint32, tag = "25")]
     pub returning_leader_count: u32,
+    /// One line for each replica that is out of service or has lost records, and for each copy that waits
+    /// for disk space. At most 20.
+    #[prost(string, repeated, tag = "26")]
+    pub storage_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// BrokerReplacement is the state of a broker that has lost its disk.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9156,6 +9160,10 @@ pub struct PartitionDescription {
     /// last report.
     #[prost(uint32, repeated, tag = "6")]
     pub joining_replicas: ::prost::alloc::vec::Vec<u32>,
+    /// The brokers that are alive, but whose replicas lag, have lost records or are out of service. The
+    /// partition is under-replicated if there are any, or if an assigned broker is not alive.
+    #[prost(uint32, repeated, tag = "7")]
+    pub out_of_sync_replicas: ::prost::alloc::vec::Vec<u32>,
 }
 /// ListTopicsRequest asks for a page of topics.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,5 +1,7 @@
 //! Pipelines one Raft group's entries from the leader to one follower.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{Stream, StreamExt};
@@ -8,16 +10,21 @@ use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftResponse};
 use tidelog_types::{LogPosition, RaftGroupId, Term};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::network::{Link, RpcError, unreachable};
 use super::session::AppendStream;
+use super::window::{Position, Urgency, Window};
 use super::{STREAM_WINDOW, wire};
-use crate::config::{Entry, TypeConfig, position};
+use crate::config::{Entry, TypeConfig, log_id, position};
 
 /// The minimum timeout for a follower's response to an append request, so that the follower has
 /// time to write and sync the entries.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
+
+/// How often an overdue request is checked for its receipt. On an idle link, the first check finds it.
+const RECEIPT_CHECK: Duration = Duration::from_millis(1_500);
 
 /// How long the leader delays an append request that only advances the commit index. If new entries
 /// arrive in that time, their request carries the commit index instead.
@@ -45,8 +52,10 @@ pub(super) struct Appends<'s, S> {
     /// because openraft applies its retry backoff while it prepares a request. If we failed to
     /// connect any earlier, openraft would skip the backoff and retry in a tight loop.
     stream: Option<AppendStream>,
-    /// The number of requests that await a response.
-    outstanding: usize,
+    /// The requests that await a response.
+    outstanding: VecDeque<Position>,
+    /// The rest of a request with committed entries, which waits for the link's window.
+    backlog: Option<AppendEntriesRequest<TypeConfig>>,
     response_timeout: Duration,
     /// The position of the last entry that was sent. After a request without entries, this is that
     /// request's `prevLogIndex` and `prevLogTerm`.
@@ -79,7 +88,8 @@ where
             link,
             input: Some(input),
             stream: None,
-            outstanding: 0,
+            outstanding: VecDeque::new(),
+            backlog: None,
             response_timeout: response_timeout.max(TIMEOUT_MIN),
             sent: None,
             sent_at: Instant::now(),
@@ -112,19 +122,26 @@ where
             self.link.wait_until_alive().await?;
         }
         loop {
-            let open = self.input.is_some() && self.outstanding < STREAM_WINDOW;
-            let waiting = self.outstanding > 0;
+            let open = self.input.is_some() && self.outstanding.len() < STREAM_WINDOW;
+            let oldest = self.outstanding.front().copied();
+            let waiting = oldest.is_some();
             if !open && !waiting {
                 return Ok(None);
             }
             let response_timeout = self.response_timeout;
+            let session = self.stream.as_ref().map(|stream| Arc::clone(stream.session()));
+            let has_backlog = self.backlog.is_some();
             let stream = &mut self.stream;
             let response_arrives = async {
-                match stream {
-                    Some(stream) if waiting => {
-                        timeout(response_timeout, stream.next_response()).await
+                let (Some(stream), Some(oldest), Some(session)) = (stream, oldest, &session) else {
+                    return std::future::pending().await;
+                };
+                tokio::select! {
+                    biased;
+                    response = stream.next_response() => response.map_err(unreachable),
+                    () = overdue(&session.window, oldest, response_timeout) => {
+                        Err(unreachable("append request timed out"))
                     }
-                    _ => std::future::pending().await,
                 }
             };
             let commit_due = self.commit_only.as_ref().map(|(_, due)| *due);
@@ -140,7 +157,10 @@ where
                         if let Some(at) = next_burst {
                             sleep_until(at).await;
                         }
-                        input.next().await
+                        match session.as_ref().filter(|_| has_backlog) {
+                            Some(session) => Next::Chunk(session.window.admit().await),
+                            None => input.next().await.map_or(Next::End, Next::Request),
+                        }
                     }
                     _ => std::future::pending().await,
                 }
@@ -148,9 +168,7 @@ where
             tokio::select! {
                 biased;
                 response = response_arrives => {
-                    let response = response
-                        .map_err(|_| unreachable("append request timed out"))?
-                        .map_err(unreachable)?;
+                    let response = response?;
                     self.record_response();
                     if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last), has_readers })) = &response.body {
                         self.has_readers = *has_readers;
@@ -159,8 +177,9 @@ where
                     return result(response).map(Some);
                 }
                 request = next_request => match request {
-                    Some(request) => self.take(request).await?,
-                    None => {
+                    Next::Request(request) => self.take(request).await?,
+                    Next::Chunk(_turn) => self.send_chunk().await?,
+                    Next::End => {
                         self.input = None;
                         self.send_commit().await?;
                     }
@@ -176,11 +195,11 @@ where
     }
 
     fn record_response(&mut self) {
-        self.outstanding -= 1;
+        self.outstanding.pop_front();
         if let Some(stragglers) = &self.link.stragglers {
             stragglers.record_response(self.link.peer.node());
         }
-        if self.outstanding == 0 {
+        if self.outstanding.is_empty() {
             let delay = self.sent_at.elapsed() * COMMIT_DELAY_ROUND_TRIPS;
             self.commit_delay = delay.clamp(COMMIT_DELAY_MIN, COMMIT_DELAY_MAX);
         }
@@ -203,7 +222,42 @@ where
             return Ok(());
         }
         self.commit_only = None;
-        self.send(request).await
+        let last = request.entries.last().map(Entry::position);
+        let bytes: usize = request.entries.iter().map(Entry::record_bytes).sum();
+        let is_committed = request.leader_commit.as_ref().map(position) >= last;
+        if bytes == 0 || !is_committed {
+            return self.send(request, Urgency::Live).await;
+        }
+        if self.stream()?.session().window.admits_now(bytes) {
+            return self.send(request, Urgency::CatchUp).await;
+        }
+        self.backlog = Some(request);
+        Ok(())
+    }
+
+    /// Sends the first entries of the backlog. openraft takes each response as progress.
+    async fn send_chunk(&mut self) -> Result<(), RpcError> {
+        let mut request = self.backlog.take().expect("only a backlog waits for the window");
+        let mut room = self.stream()?.session().window.chunk_bytes();
+        let fits = |entry: &&Entry| {
+            room.checked_sub(entry.record_bytes()).map(|rest| room = rest).is_some()
+        };
+        let count = request.entries.iter().take_while(fits).count().max(1);
+        let entries = request.entries.split_off(count);
+        let prev_log_id = request.entries.last().map(|last| log_id(last.position()));
+        let rest = AppendEntriesRequest { prev_log_id, entries, ..request };
+        self.backlog = Some(rest).filter(|rest| !rest.entries.is_empty());
+        self.send(request, Urgency::CatchUp).await?;
+        // A small chunk does not mean that the follower has caught up.
+        self.next_burst = None;
+        Ok(())
+    }
+
+    fn stream(&mut self) -> Result<&AppendStream, RpcError> {
+        Ok(match &mut self.stream {
+            Some(stream) => stream,
+            none => none.insert(self.link.session()?.stream(self.link.group.to_bytes().to_vec())),
+        })
     }
 
     /// Whether the follower may apply entries late. It may not if it has consumers, nor in the
@@ -214,12 +268,17 @@ where
 
     async fn send_commit(&mut self) -> Result<(), RpcError> {
         match self.commit_only.take() {
-            Some((commit_only, _)) => self.send(commit_only).await,
+            Some((commit_only, _)) => self.send(commit_only, Urgency::Live).await,
             None => Ok(()),
         }
     }
 
-    async fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RpcError> {
+    async fn send(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        urgency: Urgency,
+    ) -> Result<(), RpcError> {
+        let is_first = self.sent.is_none();
         let term = Term(request.vote.leader_id.term);
         let before = request.prev_log_id.as_ref().map(position);
         self.sent = request.entries.last().map(Entry::position).or(before);
@@ -229,15 +288,13 @@ where
         if self.withholds_commit(entries > 0 && is_uncommitted, bytes) {
             message.commit = None;
         }
-        message.acked = self.link.acked(before, self.stream.is_none()).map(wire::position_out);
-        let stream = match &mut self.stream {
-            Some(stream) => stream,
-            none => none.insert(self.link.session()?.stream(self.link.group.to_bytes().to_vec())),
-        };
-        stream.send(RequestBody::Append(message), bytes).await.map_err(unreachable)?;
-        debug_assert!(self.outstanding < STREAM_WINDOW, "the append window was exceeded");
+        message.acked = self.link.acked(before, is_first).map(wire::position_out);
+        self.link.describe_log(&mut message, term, is_uncommitted);
+        let sent = self.stream()?.send(RequestBody::Append(message), bytes, urgency).await;
+        let sent = sent.map_err(unreachable)?;
+        debug_assert!(self.outstanding.len() < STREAM_WINDOW, "the append window was exceeded");
         self.link.count_request(entries);
-        self.outstanding += 1;
+        self.outstanding.push_back(sent);
         self.sent_at = Instant::now();
         let link = self.link;
         let next_at = link.peers.learner_throttle.take(link.group, term, link.peer.node(), bytes);
@@ -261,6 +318,23 @@ where
         self.commit_sent = Some((Instant::now(), 0));
         false
     }
+}
+
+/// What the stream sends next.
+enum Next {
+    Request(AppendEntriesRequest<TypeConfig>),
+    /// The window has admitted a chunk of the backlog.
+    Chunk(OwnedMutexGuard<()>),
+    End,
+}
+
+/// Completes about `wait_max` after the peer has received the request that ends at `position`.
+async fn overdue(window: &Window, position: Position, wait_max: Duration) {
+    sleep(RECEIPT_CHECK).await;
+    while !window.has_arrived(position) {
+        sleep(RECEIPT_CHECK).await;
+    }
+    sleep(wait_max.saturating_sub(RECEIPT_CHECK)).await;
 }
 
 fn result(response: RaftResponse) -> Result<AppendResult<TypeConfig>, RpcError> {

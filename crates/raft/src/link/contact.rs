@@ -1,7 +1,7 @@
 //! What one replica knows about the other members from coalesced heartbeats, and when clients last
 //! used it. [`liveness`](crate::replica::liveness) explains the protocol.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::heartbeat_tracker::ListTime;
+use super::peers::Peers;
 
 /// How long after its last use a replica still goes first in a recovery.
 const WANTED_FOR: Duration = Duration::from_secs(60);
@@ -81,6 +82,8 @@ struct State {
     /// The term that `members` belongs to, while this replica leads.
     led_term: Option<Term>,
     members: BTreeMap<NodeId, Member>,
+    /// The sets of voters of which each needs a majority.
+    voters: Vec<BTreeSet<NodeId>>,
 }
 
 impl Contact {
@@ -161,6 +164,29 @@ impl Contact {
         if state.members.len() < count {
             self.changed.notify_waiters();
         }
+    }
+
+    pub(crate) fn set_voters(&self, voters: Vec<BTreeSet<NodeId>>) {
+        self.state.locked().voters = voters;
+    }
+
+    pub(crate) fn is_learner(&self, node: NodeId) -> bool {
+        let voters = &self.state.locked().voters;
+        !voters.is_empty() && !voters.iter().any(|set| set.contains(&node))
+    }
+
+    /// The followers below their `free_min`, if no commit is possible without one of them. The leader
+    /// then admits no records, so that these followers keep room for trims and moves.
+    pub(crate) fn full_quorum(&self, peers: &Peers) -> Option<BTreeSet<NodeId>> {
+        let full = peers.below_free_min();
+        if full.is_empty() {
+            return None;
+        }
+        let able = &peers.live() - &full;
+        let lacks_majority = |voters: &&BTreeSet<NodeId>| {
+            !voters.is_disjoint(&full) && voters.intersection(&able).count() * 2 <= voters.len()
+        };
+        self.state.locked().voters.iter().find(lacks_majority).map(|voters| voters & &full)
     }
 
     pub(crate) fn member(&self, node: NodeId) -> Member {

@@ -9,22 +9,23 @@ use std::sync::Arc;
 
 use futures_util::TryFutureExt;
 use futures_util::stream::BoxStream;
-use openraft::EntryPayload;
 use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest};
+use tidelog_log::Log;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
-use tidelog_types::{NodeId, RaftGroupId};
+use tidelog_types::{NodeId, RaftGroupId, Term};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 
 use super::server::{Host, RequestHandler, not_here};
 use super::{STREAM_WINDOW, beats, wire};
-use crate::config::{Entry, Proposal, TypeConfig};
+use crate::config::{Entry, TypeConfig};
 use crate::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
 use crate::store::disk_space::DiskSpace;
+use crate::store::space_budget::{NoSpace, Reservation, Work};
 
 /// The minimum size at which [`Demux`] prunes its map of outstanding calls per Raft group. Pruning
 /// removes the Raft groups that have no outstanding calls.
@@ -43,6 +44,8 @@ pub(super) struct Demux {
     groups: Arc<dyn Host>,
     responses: mpsc::Sender<RaftResponse>,
     streams: HashMap<u64, mpsc::Sender<AppendEntriesRequest<TypeConfig>>>,
+    /// The disk space for the rest of each learner's log, by append stream.
+    reservations: HashMap<u64, Reservation>,
     calls: JoinSet<()>,
     /// Counts each Raft group's outstanding calls. Every call holds a clone of its Raft group's
     /// token, so the reference count gives the number of calls.
@@ -67,7 +70,19 @@ impl Demux {
     ) -> Self {
         let (streams, calls, pending) = (HashMap::new(), JoinSet::new(), HashMap::new());
         let (pending_max, is_control) = (PENDING_MIN, false);
-        Self { run, from, groups, responses, streams, calls, pending, pending_max, is_control }
+        let reservations = HashMap::new();
+        Self {
+            run,
+            from,
+            groups,
+            responses,
+            streams,
+            reservations,
+            calls,
+            pending,
+            pending_max,
+            is_control,
+        }
     }
 
     /// Routes one request from the peer to its handler. An error means that the peer violated the
@@ -86,6 +101,9 @@ impl Demux {
                     run: self.run,
                     low_on_space: self.groups.is_low_on_space(),
                     rejects_records: !self.takes_records(),
+                    below_free_min: Some(
+                        (DiskSpace::Low..DiskSpace::Hangs).contains(&self.groups.space()),
+                    ),
                     clock_ms: self.groups.clock().0,
                     clock_in_doubt: self.groups.is_clock_suspect(),
                     beats: true,
@@ -107,6 +125,7 @@ impl Demux {
             }
             RequestBody::End(_) => {
                 self.streams.remove(&stream);
+                self.reservations.remove(&stream);
                 return Ok(());
             }
             _ => {}
@@ -152,23 +171,12 @@ impl Demux {
             handler.follower_reads().record_commit(wire::position_in(*commit).index);
         }
         match body {
-            RequestBody::Append(append) => match wire::append_in(append) {
-                // If our disk is nearly full, close the stream, so that the leader treats this
-                // follower as down. There are two exceptions. While any space is left, we accept
-                // entries without records, such as a new leader's no-op. We also accept entries
-                // that we already have, because the leader resends them to find where our log ends.
-                Ok(append) if self.lacks_space_for(&append, &handler) => {
-                    self.close_stream(stream, "the follower's disk is nearly full");
+            RequestBody::Append(append) => {
+                // An error closes only this Raft group's append stream, and the leader retries.
+                if let Err(reason) = self.receive(&handler, stream, append, pending) {
+                    self.close_stream(stream, &reason);
                 }
-                // No other request follows a heartbeat, so save the cost of an append stream.
-                Ok(append) if self.is_control && append.entries.is_empty() => {
-                    let reply = handler.heartbeat(append);
-                    self.call(stream, pending, reply.map_ok(wire::append_response_out));
-                }
-                Ok(append) => self.append(&handler, stream, append, pending),
-                // A corrupt message closes only this Raft group's append stream.
-                Err(err) => self.close_stream(stream, &err.to_string()),
-            },
+            }
             RequestBody::Vote(vote) => {
                 let reply = handler.vote(wire::vote_request_in(vote)?);
                 self.call(stream, pending, reply.map_ok(wire::vote_reply_out));
@@ -197,29 +205,71 @@ impl Demux {
         self.groups.space() < DiskSpace::VeryLow
     }
 
-    /// Whether the request has new entries that the disk has no space for. When the disk is nearly
-    /// full, only entries with records are refused. When an earlier write is already waiting for
-    /// space, all new entries are refused.
+    fn receive(
+        &mut self,
+        handler: &Arc<dyn RequestHandler>,
+        stream: u64,
+        message: v1::AppendRequest,
+        pending: Pending,
+    ) -> Result<(), String> {
+        let v1::AppendRequest { start, log_bytes, completes_quorum, .. } = message;
+        let append = wire::append_in(message).map_err(|err| err.to_string())?;
+        handler.start().learn(Term(append.vote.leader_id.term), start.map(wire::start_in));
+        // No other request follows a heartbeat, so save the cost of an append stream.
+        if self.is_control && append.entries.is_empty() {
+            let reply = handler.heartbeat(append);
+            self.call(stream, pending, reply.map_ok(wire::append_response_out));
+            return Ok(());
+        }
+        let log = handler.log();
+        if self.lacks_space_for(&append, &log, completes_quorum) {
+            return Err("the follower's disk is nearly full".to_owned());
+        }
+        if !append.entries.is_empty() {
+            self.reserve(stream, &append, &log, log_bytes).map_err(|err| err.to_string())?;
+        }
+        self.append(handler, stream, append, pending);
+        Ok(())
+    }
+
+    /// Whether the request has new entries that the disk has no space for. A nearly full disk refuses
+    /// only records, and takes those too if the leader cannot commit its trims without them. While a
+    /// write waits for space, all new entries are refused.
     fn lacks_space_for(
         &self,
         append: &AppendEntriesRequest<TypeConfig>,
-        handler: &Arc<dyn RequestHandler>,
+        log: &Log,
+        completes_quorum: bool,
     ) -> bool {
-        let log = handler.log();
         let waits = log.waits_for_space();
-        if self.takes_records() && !waits {
+        let takes_tail = || completes_quorum && self.groups.space() == DiskSpace::VeryLow;
+        if !waits && (self.takes_records() || takes_tail()) {
             return false;
         }
-        let last = log.log_tail().last.map_or(0, |last| last.index.0);
-        let is_rejected = |entry: &Entry| {
-            let is_records = matches!(entry.payload, EntryPayload::Normal(Proposal::Records(_)));
-            (waits || is_records) && entry.position().index.0 > last
-        };
-        append.entries.iter().any(is_rejected)
+        new_entries(append, log).any(|entry| waits || entry.record_bytes() > 0)
+    }
+
+    /// Reserves the rest of a learner's log. `leader_bytes` is 0 for a voter, whose log is no copy.
+    fn reserve(
+        &mut self,
+        stream: u64,
+        append: &AppendEntriesRequest<TypeConfig>,
+        log: &Log,
+        leader_bytes: u64,
+    ) -> Result<(), NoSpace> {
+        if leader_bytes == 0 {
+            self.reservations.remove(&stream);
+            return Ok(());
+        }
+        let bytes = new_entries(append, log).map(Entry::record_bytes).sum::<usize>() as u64;
+        let open = || self.groups.budget().open(log.group(), Work::Move);
+        let rest = leader_bytes.saturating_sub(log.bytes());
+        self.reservations.entry(stream).or_insert_with(open).resize(rest.max(bytes))
     }
 
     fn close_stream(&mut self, stream: u64, reason: &str) {
         self.streams.remove(&stream);
+        self.reservations.remove(&stream);
         self.respond(stream, ResponseBody::Unavailable(reason.to_owned()));
     }
 
@@ -268,6 +318,15 @@ impl Demux {
             self.close_stream(stream, "the follower has closed this replication stream");
         }
     }
+}
+
+/// The entries after the end of `log`. A leader resends earlier ones to find where the logs match.
+fn new_entries<'a>(
+    append: &'a AppendEntriesRequest<TypeConfig>,
+    log: &Log,
+) -> impl Iterator<Item = &'a Entry> + use<'a> {
+    let end = log.log_tail().next_index();
+    append.entries.iter().filter(move |entry| entry.position().index >= end)
 }
 
 async fn respond_to_appends(

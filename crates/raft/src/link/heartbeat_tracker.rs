@@ -12,6 +12,12 @@ use tokio::time::Instant;
 /// How long a silent leader's report of lagging voters stays valid.
 const REPORT_VALID_FOR: Duration = Duration::from_secs(5);
 
+/// If a round of heartbeats is this late, the process has been paused or has stalled.
+const PAUSE_MIN: Duration = Duration::from_millis(1_250);
+
+/// After a pause, a leader needs this long to learn whether it still leads.
+const PAUSE_SETTLES_IN: Duration = Duration::from_secs(2);
+
 /// The voters that lag, with their Raft groups.
 pub(crate) type Lagging = BTreeSet<(RaftGroupId, NodeId)>;
 
@@ -40,6 +46,20 @@ pub(crate) struct HeartbeatTracker {
     received: RwLock<BTreeMap<NodeId, ReceivedList>>,
     own_lagging: RwLock<Lagging>,
     change_count: AtomicU64,
+    rounds: Mutex<Rounds>,
+}
+
+/// When this node last sent its heartbeats, and when it last did so after a pause.
+#[derive(Debug, Default)]
+struct Rounds {
+    last: Option<Instant>,
+    resumed: Option<Instant>,
+}
+
+impl Rounds {
+    fn is_late(&self) -> bool {
+        self.last.is_some_and(|last| last.elapsed() >= PAUSE_MIN)
+    }
 }
 
 #[derive(Debug)]
@@ -59,6 +79,21 @@ impl HeartbeatTracker {
 
     pub(crate) fn change_count(&self) -> u64 {
         self.change_count.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn record_round(&self) {
+        let mut rounds = self.rounds.locked();
+        if rounds.is_late() {
+            rounds.resumed = Some(Instant::now());
+        }
+        rounds.last = Some(Instant::now());
+    }
+
+    /// Whether the process has just been paused. Its leaders may have been replaced meanwhile, and the
+    /// tasks that would notice may not have run yet.
+    pub(crate) fn was_paused(&self) -> bool {
+        let rounds = self.rounds.locked();
+        rounds.is_late() || rounds.resumed.is_some_and(|at| at.elapsed() < PAUSE_SETTLES_IN)
     }
 
     pub(crate) fn record_list(&self, leader: NodeId, list: ReceivedList) {
@@ -81,12 +116,12 @@ impl HeartbeatTracker {
             .is_some_and(|list| Arc::ptr_eq(&list.time.0, &time.0))
     }
 
-    /// Sets the lagging voters of the Raft groups that this node leads.
+    /// Sets the lagging voters of the Raft groups that this node leads, and its own damaged replicas.
     pub(crate) fn set_own_lagging(&self, lagging: Lagging) {
         *self.own_lagging.write_locked() = lagging;
     }
 
-    /// Whether the leader of `group`, on any node, reports that `voter` lags.
+    /// Whether the leader of `group` reports that `voter` lags, or that voter reports itself.
     pub(crate) fn is_lagging(&self, group: RaftGroupId, voter: NodeId) -> bool {
         let reports = |list: &ReceivedList| {
             list.lagging.contains(&(group, voter)) && list.time.get().elapsed() < REPORT_VALID_FOR
@@ -139,5 +174,17 @@ mod tests {
         assert!(tracker.is_lagging(GROUP, NodeId::new(3, 1)));
         advance(REPORT_VALID_FOR).await;
         assert!(!tracker.is_lagging(GROUP, NodeId::new(3, 1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_shows_before_the_next_round_and_for_a_while_after_it() {
+        let tracker = HeartbeatTracker::default();
+        let mut seen = Vec::new();
+        for gap_ms in [500, 500, 2_500, 1_000, 1_000, 500] {
+            tracker.record_round();
+            tokio::time::advance(Duration::from_millis(gap_ms)).await;
+            seen.push(tracker.was_paused());
+        }
+        assert_eq!(seen, [false, false, true, true, false, false]);
     }
 }

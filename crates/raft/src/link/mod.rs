@@ -1,12 +1,13 @@
 //! Raft traffic between brokers.
 //!
-//! A node opens one HTTP/2 connection to each peer, and all Raft groups share it. The connection
-//! carries two multiplexed gRPC streams: one for appends, and one for heartbeats, votes and probes,
-//! so that these never queue behind large entries. Snapshots and repair reads are separate calls.
+//! A node opens two HTTP/2 connections to each peer, and all Raft groups share them. Each carries one
+//! multiplexed gRPC stream. One is for appends, and also has the calls for snapshots and repairs. The
+//! other is for heartbeats, votes and probes, which so never wait in a socket buffer behind entries.
 //!
 //! - Sending: openraft calls [`network`], which pipelines entries through [`appends`] onto a
 //!   [`session`]. Each [`peer`] maintains its connection and detects failures.
-//!   A busy leader sends less often to the [`stragglers`], which its commits don't need.
+//!   A busy leader sends less often to the [`stragglers`], which its commits don't need. The [`window`]
+//!   paces followers that catch up.
 //! - Receiving: [`server`] checks the caller's identity, and [`demux`] routes each request to its
 //!   Raft group. [`beats`] handles the heartbeats that cover many Raft groups.
 //! - [`wire`] converts between openraft's messages and protobuf.
@@ -36,6 +37,7 @@ pub(crate) mod server;
 pub(crate) mod session;
 pub(crate) mod stragglers;
 pub(crate) mod traffic;
+pub(crate) mod window;
 pub(crate) mod wire;
 
 use std::time::Duration;

@@ -17,12 +17,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use tidelog_log::Log;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{LogPosition, NodeId, RaftGroupId};
-use tokio::time::timeout;
+use tidelog_types::{LogPosition, NodeId, RaftGroupId, Term};
+use tokio::time::{sleep, timeout};
 
 use super::appends::Appends;
 use super::contact::Contact;
@@ -31,8 +32,10 @@ use super::peers::Peers;
 use super::rejections::PreVoteRejections;
 use super::session::Session;
 use super::stragglers::Stragglers;
+use super::window::transit_max;
 use super::wire;
 use crate::config::{Snapshot, SnapshotData, TypeConfig, Vote};
+use crate::store::log_start::{Bounds, LogStart};
 
 /// The initial and maximum backoff between attempts to replicate to an unreachable follower.
 /// Attempts must be infrequent, because the leader reads a full message of entries from its log
@@ -44,6 +47,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// and openraft restarts it. The wait is bounded because a waiting stream prevents old log entries
 /// from being deleted.
 const DEAD_FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a new leader whose log seems to start late delays a snapshot, so that it can first apply the
+/// latest trim. It then sends the snapshot unverified, because it may need this follower to commit.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum number of snapshot bytes in one message.
 const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
@@ -58,6 +65,8 @@ pub(crate) struct Network {
     pub(crate) rejections: Arc<PreVoteRejections>,
     pub(crate) stragglers: Arc<Stragglers>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) start: Arc<LogStart>,
 }
 
 impl Network {
@@ -67,7 +76,19 @@ impl Network {
         let stragglers = matches!(lane, Lane::Appends).then(|| Arc::clone(&self.stragglers));
         let acked = Mutex::default();
         let contact = Arc::clone(&self.contact);
-        Link { group: self.group, peer, peers, contact, rejections, stragglers, lane, acked }
+        let (log, start) = (Arc::clone(&self.log), Arc::clone(&self.start));
+        Link {
+            group: self.group,
+            peer,
+            peers,
+            contact,
+            rejections,
+            stragglers,
+            lane,
+            acked,
+            log,
+            start,
+        }
     }
 }
 
@@ -104,6 +125,8 @@ pub(crate) struct Link {
     lane: Lane,
     /// The last entry that the follower has acked to this leader.
     acked: Mutex<Option<LogPosition>>,
+    log: Arc<Log>,
+    start: Arc<LogStart>,
 }
 
 impl Link {
@@ -130,6 +153,24 @@ impl Link {
             Lane::Control => prev,
             Lane::Appends if is_first => *self.acked.locked(),
             Lane::Appends => None,
+        }
+    }
+
+    /// Adds what the follower needs to manage its disk space.
+    pub(super) fn describe_log(
+        &self,
+        message: &mut v1::AppendRequest,
+        term: Term,
+        is_uncommitted: bool,
+    ) {
+        message.start = self.start.as_leader(term).map(wire::start_out);
+        if message.entries.is_empty() {
+            return;
+        }
+        if self.contact.is_learner(self.peer.node()) {
+            message.log_bytes = self.log.bytes();
+        } else if is_uncommitted {
+            message.completes_quorum = self.contact.full_quorum(&self.peers).is_some();
         }
     }
 
@@ -178,19 +219,38 @@ impl Link {
         served(self.exchange(body, option).await?)
     }
 
+    /// Fails if the snapshot lacks records, which the follower would then lose too.
+    async fn verify(&self, term: Term, data: &SnapshotData) -> Result<Option<Bounds>, RpcError> {
+        let check =
+            |bounds: Option<Bounds>| bounds.map_or(Ok(()), |at| at.check(data.first_offset()));
+        let applies = async {
+            while check(self.start.known()).is_err() && self.start.as_leader(term).is_none() {
+                sleep(BACKOFF_MIN).await;
+            }
+        };
+        // The next check covers a timeout.
+        let _ = timeout(VERIFY_TIMEOUT, applies).await;
+        let bounds = self.start.as_leader(term);
+        check(bounds).map(|()| bounds).map_err(unreachable)
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,
         data: &SnapshotData,
     ) -> Result<SnapshotResponse<TypeConfig>, RpcError> {
-        let channel = self.connection()?.channel;
+        let start = self.verify(Term(vote.leader_id.term), data).await?;
+        let Connection { bulk: channel, appends, .. } = self.connection()?;
         let bytes = data.checkpoint.encode();
+        let _upload = appends.window.share_with(bytes.len() as u64);
         let header = v1::SnapshotHeader {
             hello: Some(self.peer.hello()),
             group: self.group.to_bytes().to_vec().into(),
             vote: Some(wire::vote_out(&vote)),
             bytes: bytes.len() as u64,
             segments: data.segments.iter().map(|start| start.0).collect(),
+            segment_bytes: data.segment_bytes,
+            start: start.map(wire::start_out),
         };
         let first = v1::InstallSnapshotRequest { header: Some(header), data: Default::default() };
         let chunks = (0..bytes.len()).step_by(SNAPSHOT_CHUNK_BYTES).map(move |from| {
@@ -320,9 +380,10 @@ impl NetSnapshot<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let data = snapshot.snapshot;
+        let wait_max = option.hard_ttl() + transit_max(data.checkpoint.machine.len() as u64);
         let send = async {
             loop {
-                match timeout(option.hard_ttl(), self.send_snapshot(vote, &data)).await {
+                match timeout(wait_max, self.send_snapshot(vote, &data)).await {
                     Ok(sent) => return sent,
                     // The follower keeps copying the records, which can take hours.
                     Err(_) if !data.segments.is_empty() => {}

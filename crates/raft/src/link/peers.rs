@@ -8,7 +8,7 @@ use std::time::Duration;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{Campaign, StreamHello};
-use tidelog_types::sync::MutexExt;
+use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -97,7 +97,15 @@ impl Peers {
         let reachability = Arc::new(Reachability::new(me, probing.every + probing.missed));
         let (known, liveness, fenced_by_peer, clock_changes) = Default::default();
         let hooks = env.executor.simulation_hooks();
-        let sinks = Arc::new(Sinks { deaths, fenced_by_peer, clock_changes, reachability, hooks });
+        let below_free_min = Default::default();
+        let sinks = Arc::new(Sinks {
+            deaths,
+            fenced_by_peer,
+            clock_changes,
+            reachability,
+            below_free_min,
+            hooks,
+        });
         let peers = Self {
             me,
             cluster_id,
@@ -282,6 +290,12 @@ impl Peers {
     /// Returns the live peers whose disk is nearly full.
     pub(crate) fn low_on_space(&self) -> BTreeSet<NodeId> {
         self.live_and(Peer::is_low_on_space)
+    }
+
+    /// Returns the live peers with less free space than their `free_min`.
+    pub(crate) fn below_free_min(&self) -> BTreeSet<NodeId> {
+        let reported = self.sinks.below_free_min.read_locked();
+        reported.iter().copied().filter(|node| self.is_live(*node)).collect()
     }
 
     /// Returns the live peers whose disk takes no replicated records.

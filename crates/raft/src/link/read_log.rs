@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use super::peer::Peer;
-use super::server::{RequestHandler, SNAPSHOT_BYTES_MAX};
+use super::server::{Host, RequestHandler, SNAPSHOT_BYTES_MAX};
 use super::{MESSAGE_BYTES_MAX, wire};
 use crate::config::{SnapshotData, Vote};
 use crate::environment::executor::{self, Executor};
@@ -31,6 +31,9 @@ const MESSAGES_AHEAD: usize = 2;
 /// How long to wait for the other replica's first response, since its disk may hang. With a longer
 /// timeout, a repair takes longer to move on to the next replica.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long another replica may take to describe its log.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for each later message, which may be a 16 MiB entry on a slow link.
 pub(super) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,15 +57,17 @@ type ResponseSender = mpsc::Sender<Result<v1::ReadLogResponse, Status>>;
 pub(super) fn serve(
     handler: Option<Arc<dyn RequestHandler>>,
     log: Arc<Log>,
-    executor: Arc<dyn Executor>,
+    host: &dyn Host,
     permit: OwnedSemaphorePermit,
     request: &v1::ReadLogRequest,
 ) -> mpsc::Receiver<Result<v1::ReadLogResponse, Status>> {
     let (from, until) = (LogIndex(request.from), request.until.map(LogIndex));
+    let (executor, is_complete) = (host.executor(), host.is_complete(log.group()));
     let (sender, response) = mpsc::channel(MESSAGES_AHEAD);
     tokio::spawn(async move {
         let _permit = permit;
-        if let Err(status) = send(handler.as_deref(), &log, &executor, from, until, &sender).await {
+        let sent = send(handler.as_deref(), &log, &executor, (from, until), is_complete, &sender);
+        if let Err(status) = sent.await {
             // The caller may have disconnected.
             let _ = sender.send(Err(status)).await;
         }
@@ -74,8 +79,8 @@ async fn send(
     handler: Option<&dyn RequestHandler>,
     log: &Arc<Log>,
     executor: &Arc<dyn Executor>,
-    from: LogIndex,
-    until: Option<LogIndex>,
+    (from, until): (LogIndex, Option<LogIndex>),
+    is_complete: bool,
     to: &ResponseSender,
 ) -> Result<(), Status> {
     let vote = match handler.filter(|_| until.is_none()) {
@@ -103,6 +108,8 @@ async fn send(
         keeps_records: log.keeps_records(),
         synced_end: log.synced_end().0,
         pause_ms: 0,
+        log_bytes: log.bytes(),
+        is_incomplete: !is_complete,
     };
     let segments = start.iter().flat_map(|start| log.snapshot_segments(start.frontier.next_offset));
     let segments = segments.map(|start| start.0).collect();
@@ -203,6 +210,9 @@ pub(crate) struct LogStream {
     pub(crate) end: LogIndex,
     /// The offset up to which the source log is compacted.
     pub(crate) compacted_to: Offset,
+    /// The size of the source log.
+    pub(crate) log_bytes: u64,
+    is_incomplete: bool,
     stream: Streaming<v1::ReadLogResponse>,
 }
 
@@ -237,8 +247,23 @@ impl LogStream {
             first: LogIndex(header.first),
             end: LogIndex(header.end),
             compacted_to: Offset(header.compacted_to),
+            log_bytes: header.log_bytes,
+            is_incomplete: header.is_incomplete,
             stream,
         })
+    }
+
+    /// Requests no entries, only the description of the log.
+    pub(crate) async fn header(peer: &Peer, group: RaftGroupId) -> Option<Self> {
+        let opened = Self::open(peer, group, LogIndex::ZERO, Some(LogIndex::ZERO));
+        timeout(HEADER_TIMEOUT, opened).await.ok()?.ok()
+    }
+
+    /// Whether the replica on `peer` is known to be complete, and has synced the entries below `end`.
+    pub(crate) async fn is_complete(peer: &Peer, group: RaftGroupId, end: LogIndex) -> bool {
+        Self::header(peer, group)
+            .await
+            .is_some_and(|log| !log.is_incomplete && log.synced_end >= end)
     }
 
     /// Returns the next entries, or `None` at the end of the stream.
@@ -260,8 +285,9 @@ pub(super) async fn call(
     let connection = peer
         .connection()
         .ok_or_else(|| Status::unavailable(format!("no connection to node {}", peer.node())))?;
-    let mut client =
-        RaftServiceClient::new(connection.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let is_empty = request.until == Some(request.from);
+    let channel = if is_empty { connection.channel } else { connection.bulk };
+    let mut client = RaftServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let request = v1::ReadLogRequest {
         hello: Some(peer.hello()),
         group: group.to_bytes().to_vec().into(),

@@ -24,12 +24,21 @@ use super::wire;
 use crate::RepairError;
 use crate::config::SnapshotData;
 use crate::environment::executor::{self, Executor};
+use crate::store::space_budget::{NoSpace, Reservation};
 
 /// The first batches of the requested offsets. There is at least one.
 pub(crate) struct Fetched {
     pub(crate) batches: Vec<SharedBatch>,
     /// The offset up to which the source is compacted.
     pub(crate) compacted_to: Offset,
+    /// The size of the source's segments with the requested offsets, or 0 if it was not reported.
+    pub(crate) segment_bytes: u64,
+}
+
+impl Fetched {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.batches.iter().map(|batch| batch.size() as u64).sum()
+    }
 }
 
 pub(super) async fn serve(
@@ -42,6 +51,7 @@ pub(super) async fn serve(
     // repair never restores a value whose tombstone has expired.
     let compacted_to = log.compacted().to.max(log.released_to()).0;
     let offsets = Offset(request.from)..Offset(request.until.unwrap_or(u64::MAX));
+    let log_bytes = log.bytes_of(offsets.clone());
     let batches = handler.read_records(offsets, MESSAGE_BYTES).await?;
 
     let caller = NodeId::from_u64(request.hello.as_ref().map_or(0, |hello| hello.from));
@@ -57,7 +67,8 @@ pub(super) async fn serve(
         parts: vec![batch.into_bytes()],
         ..Default::default()
     };
-    let header = Some(v1::ReadLogHeader { compacted_to, pause_ms, ..Default::default() });
+    let header =
+        Some(v1::ReadLogHeader { compacted_to, pause_ms, log_bytes, ..Default::default() });
     let response = v1::ReadLogResponse {
         header,
         entries: batches.into_iter().map(entry).collect(),
@@ -83,6 +94,7 @@ pub(crate) async fn fetch(
     let mut status = peer.status();
     let dies = async { drop(status.wait_for(|now| *now == PeerStatus::Dead).await) };
     let read = async {
+        let _turn = peer.record_reads.acquire().await;
         let (response, mut rest) = read_log::call(peer, group, request, MESSAGE_TIMEOUT).await?;
         // Dropping the stream would reset it, and HTTP/2 servers limit resets.
         read_log::within(MESSAGE_TIMEOUT, rest.message()).await?.map(|_| response)
@@ -108,23 +120,35 @@ pub(crate) async fn fetch(
     }
     let header = response.header.unwrap_or_default();
     sleep(Duration::from_millis(header.pause_ms)).await;
-    Ok(Fetched { batches, compacted_to: Offset(header.compacted_to) })
+    Ok(Fetched {
+        batches,
+        compacted_to: Offset(header.compacted_to),
+        segment_bytes: header.log_bytes,
+    })
 }
 
 /// Returns a copy of the records of `snapshot`, with the same segments as on `peer`. It continues the
-/// `partial` copy if that fits, and leaves its progress there if the peer fails.
+/// `partial` copy if that fits, and leaves its progress there if the peer fails. If `space` is
+/// refused, the partial copy is deleted.
 pub(crate) async fn copy_snapshot(
     peer: &Peer,
     executor: &dyn Executor,
     log: &Arc<Log>,
     snapshot: &SnapshotData,
     partial: &mut Option<RecordCopy>,
+    space: &mut Reservation,
 ) -> Result<RecordCopy, RepairError> {
     let end = snapshot.checkpoint.frontier.next_offset;
-    let start = snapshot.segments.first().copied().unwrap_or(end);
+    let start = snapshot.first_offset();
     let fits =
         move |copy: &RecordCopy| [copy.offsets().start, start, copy.offsets().end, end].is_sorted();
-    if !partial.as_ref().is_some_and(fits) {
+    let copied = partial.as_ref().filter(|copy| fits(copy)).map(RecordCopy::bytes);
+    // An older leader does not report the size, which is then probably that of the local log.
+    let total = if snapshot.segment_bytes > 0 { snapshot.segment_bytes } else { log.bytes() };
+    if let Err(refusal) = space.resize(total.saturating_sub(copied.unwrap_or(0))) {
+        return Err(abandon(executor, partial.take(), refusal).await);
+    }
+    if copied.is_none() {
         info!(group = %log.group(), node = %peer.node(), offset = %end, "copying the records of a snapshot");
     }
     let (earlier, owner) = (partial.take(), Arc::clone(log));
@@ -138,16 +162,30 @@ pub(crate) async fn copy_snapshot(
         // The caller keeps the copy if the fetch fails or is cancelled.
         *partial = Some(copy);
         let fetched = fetch(peer, log.group(), next..later.first().copied().unwrap_or(end)).await;
-        let batches =
-            fetched.map_err(|status| RepairError::NoHelp(status.message().to_owned()))?.batches;
+        let fetched = fetched.map_err(|status| RepairError::NoHelp(status.message().to_owned()))?;
+        let bytes = fetched.bytes();
+        if let Err(refusal) = space.cover(bytes) {
+            return Err(abandon(executor, partial.take(), refusal).await);
+        }
         copy = partial.take().expect("the copy was just stored");
         let write = move || {
             if starts_segment {
                 copy.roll()?;
             }
-            copy.push(batches).map(|()| copy)
+            copy.push(fetched.batches).map(|()| copy)
         };
         copy = executor::run(executor, write).await??;
+        space.spend(bytes);
     }
     Ok(copy)
+}
+
+async fn abandon(
+    executor: &dyn Executor,
+    copy: Option<RecordCopy>,
+    refusal: NoSpace,
+) -> RepairError {
+    // If the node is stopping, recovery deletes the copy.
+    let _ = executor::run(executor, move || drop(copy)).await;
+    refusal.into()
 }

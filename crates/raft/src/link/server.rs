@@ -36,6 +36,8 @@ use crate::environment::executor::Executor;
 use crate::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
 use crate::store::disk_space::DiskSpace;
+use crate::store::log_start::LogStart;
+use crate::store::space_budget::SpaceBudget;
 
 /// The maximum size of a checkpoint received from a peer.
 pub(super) const SNAPSHOT_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -91,9 +93,11 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
         offsets: Range<Offset>,
         bytes_max: usize,
     ) -> BoxFuture<'static, Result<Vec<SharedBatch>, Status>>;
-    /// Confirms with a quorum that this replica is the leader. Returns its term and node id, which
-    /// openraft calls a vote.
+    /// Confirms with a quorum that this replica is the leader, and checks that its log is complete.
+    /// Returns its term and node id, which openraft calls a vote.
     fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>>;
+    /// What the replica knows about the start of its partition.
+    fn start(&self) -> &LogStart;
     /// The replica's log.
     fn log(&self) -> Arc<Log>;
     /// Handles this Raft group's part of a coalesced heartbeat. `last` is the index of the last entry,
@@ -141,6 +145,12 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
 
     /// The state of this node's disk.
     fn space(&self) -> DiskSpace;
+
+    /// The disk space for copies.
+    fn budget(&self) -> &Arc<SpaceBudget>;
+
+    /// Whether the replica is running, and is known to have all its records intact.
+    fn is_complete(&self, group: RaftGroupId) -> bool;
 
     /// Whether this node is shutting down, or still opening its replicas.
     fn is_restarting(&self) -> bool;
@@ -361,14 +371,15 @@ impl RaftService for RaftServer {
         let behind = || groups.catch_up_log(group).filter(|_| request.until.is_some());
         let log = handler.as_ref().map(|handler| handler.log()).or_else(behind);
         let log = log.ok_or_else(|| Status::unavailable(not_here(group)))?;
-        let permit = Arc::clone(&self.log_reads).try_acquire_owned();
+        // A request for the header alone reads nothing, and must work while repairs hold all permits.
+        let permits = u32::from(request.until != Some(request.from));
+        let permit = Arc::clone(&self.log_reads).try_acquire_many_owned(permits);
         let busy = |_| {
             Status::resource_exhausted(
                 "this broker is already sending its logs to too many other replicas; retry later",
             )
         };
-        let response =
-            read_log::serve(handler, log, groups.executor(), permit.map_err(busy)?, &request);
+        let response = read_log::serve(handler, log, &*groups, permit.map_err(busy)?, &request);
         Ok(Response::new(ReceiverStream::new(response)))
     }
 
@@ -406,10 +417,13 @@ impl RaftService for RaftServer {
         let start = Checkpoint::decode(&bytes.freeze()).map_err(|err| malformed(&err))?;
         let handler = groups.handler(group).ok_or_else(|| Status::unavailable(not_here(group)))?;
         let segments = header.segments.into_iter().map(Offset).collect();
-        let vote = handler
-            .install(vote, SnapshotData { segments, ..start.into() })
-            .await
-            .map_err(Status::unavailable)?;
+        let data = SnapshotData { segments, segment_bytes: header.segment_bytes, ..start.into() };
+        let bounds = header.start.map(wire::start_in);
+        handler.start().learn(Term(vote.leader_id.term), bounds);
+        // Installing an incomplete snapshot would delete this replica's copy of the missing records.
+        let checked = bounds.map_or(Ok(()), |bounds| bounds.check(data.first_offset()));
+        checked.map_err(|missing| malformed(&missing))?;
+        let vote = handler.install(vote, data).await.map_err(Status::unavailable)?;
         Ok(Response::new(v1::InstallSnapshotResponse { vote: Some(wire::vote_out(&vote)) }))
     }
 }

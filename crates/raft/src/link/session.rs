@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::{
-    EndStream, ExchangeRequest, ExchangeResponse, RaftRequest, RaftResponse, StreamHello,
+    Beat, EndStream, ExchangeRequest, ExchangeResponse, RaftRequest, RaftResponse, StreamHello,
 };
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -17,9 +17,13 @@ use tokio_stream::StreamExt;
 use tonic::transport::Channel;
 
 use super::batches::batches;
+use super::window::{Position, Urgency, Window};
 use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::environment::hooks::{Hooks, SimulationHooks};
 use crate::runtime::mpsc;
+
+/// The stream id of the requests for receipts. Those of calls and append streams start above it.
+const RECEIPTS: u64 = 0;
 
 /// The stream has closed. The caller should retry on the next connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +46,7 @@ pub(crate) struct Session {
     waiters: Mutex<Option<HashMap<u64, Waiter>>>,
     next_stream: AtomicU64,
     budget: Arc<Semaphore>,
+    pub(super) window: Window,
     last_heard: Mutex<Instant>,
     ended: Notify,
     reader: Mutex<Option<AbortHandle>>,
@@ -81,8 +86,9 @@ impl Session {
         let session = Arc::new(Self {
             queue,
             waiters: Mutex::new(Some(HashMap::new())),
-            next_stream: AtomicU64::new(1),
+            next_stream: AtomicU64::new(RECEIPTS + 1),
             budget: Arc::new(Semaphore::new(LINK_BYTES_MAX)),
+            window: Window::new(),
             last_heard: Mutex::new(Instant::now()),
             ended: Notify::new(),
             reader: Mutex::default(),
@@ -125,6 +131,22 @@ impl Session {
         let stream = self.register(Waiter::Stream(responses));
         let registered = Registered { session: Arc::clone(self), stream };
         AppendStream { registered, group: group.into(), receiver }
+    }
+
+    /// Turns on the window, and asks for a receipt if one is due. Call this several times a second, if
+    /// the peer supports [`Beat::confirms_read`].
+    pub(super) fn keep_alive(&self) {
+        self.window.enable();
+        if self.window.tick() {
+            // The task that maintains the connection notices if it has closed.
+            let _ = self.request_receipt();
+        }
+    }
+
+    /// The peer responds to a heartbeat for no Raft group as soon as it reads it.
+    fn request_receipt(&self) -> Result<(), ConnectionLost> {
+        let body = Some(RequestBody::Beat(Beat { confirms_read: true, ..Beat::default() }));
+        self.push(RaftRequest { group: Default::default(), stream: RECEIPTS, body }, 0, None)
     }
 
     fn register(&self, waiter: Waiter) -> u64 {
@@ -172,6 +194,7 @@ impl Session {
     /// Fails all outstanding and future calls.
     pub(crate) fn close(&self) {
         self.budget.close();
+        self.window.close();
         *self.waiters.locked() = None;
         self.ended.notify_one();
         self.queue.close();
@@ -206,6 +229,7 @@ async fn read(session: Weak<Session>, mut responses: tonic::Streaming<ExchangeRe
                         drop(call.send(response));
                     }
                 }
+                None if response.stream == RECEIPTS => session.window.record_receipt(),
                 None => {}
             }
         }
@@ -241,13 +265,27 @@ pub(crate) struct AppendStream {
 
 impl AppendStream {
     /// Queues a request, after waiting until its `bytes` of payload fit within the limit on queued
-    /// bytes.
-    pub(crate) async fn send(&self, body: RequestBody, bytes: usize) -> Result<(), ConnectionLost> {
+    /// bytes. Returns its position in the window.
+    pub(crate) async fn send(
+        &self,
+        body: RequestBody,
+        bytes: usize,
+        urgency: Urgency,
+    ) -> Result<Position, ConnectionLost> {
         let session = &self.registered.session;
         let permit =
             Arc::clone(&session.budget).acquire_many_owned(bytes.min(LINK_BYTES_MAX) as u32);
         let permit = permit.await.map_err(|_| ConnectionLost)?;
-        session.push(self.request(body), bytes, Some(permit))
+        session.push(self.request(body), bytes, Some(permit))?;
+        let (position, needs_receipt) = session.window.record_sent(bytes, urgency);
+        if needs_receipt {
+            session.request_receipt()?;
+        }
+        Ok(position)
+    }
+
+    pub(super) fn session(&self) -> &Arc<Session> {
+        &self.registered.session
     }
 
     fn request(&self, body: RequestBody) -> RaftRequest {

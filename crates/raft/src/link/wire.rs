@@ -7,9 +7,10 @@ use tidelog_log::{self as log, Kind};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_response::Body;
 use tidelog_types::batch::{self, Info};
-use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp};
+use tidelog_types::{LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp};
 
 use crate::config::{Entry, LogId, Payload, Proposal, Records, TypeConfig, Vote, log_id, position};
+use crate::store::log_start::Bounds;
 use crate::store::membership_codec;
 
 /// The value of the protobuf `kind` field for an entry whose record batches have been compacted.
@@ -98,9 +99,17 @@ pub(crate) fn append_out(request: AppendEntriesRequest<TypeConfig>) -> (v1::Appe
         prev: request.prev_log_id.as_ref().map(log_id_out),
         commit: request.leader_commit.as_ref().map(log_id_out),
         entries,
-        acked: None,
+        ..v1::AppendRequest::default()
     };
     (message, bytes)
+}
+
+pub(crate) const fn start_out(bounds: Bounds) -> v1::LogStart {
+    v1::LogStart { offset: bounds.offset.0, required: bounds.required.0 }
+}
+
+pub(crate) const fn start_in(start: v1::LogStart) -> Bounds {
+    Bounds { offset: Offset(start.offset), required: Offset(start.required) }
 }
 
 pub(crate) fn append_in(

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tidelog_log::{self as log, CompactLimits, CompactReport, CompactStep, Compacted, Log};
 use tidelog_state::partition::{Closed, Command, CompactionPolicy, Goal};
-use tidelog_types::{LogIndex, NodeId, Offset, Timestamp};
+use tidelog_types::{NodeId, Offset, Timestamp};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -25,6 +25,7 @@ use crate::link::read_log::LogStream;
 use crate::partition::Partition;
 use crate::partition::settings::LatestConfigs;
 use crate::store::machines::Progress;
+use crate::store::space_budget::{Reservation, Work};
 use crate::store::suspect::Suspect;
 use crate::throttle::Throttle;
 
@@ -40,8 +41,7 @@ pub const COMPACT_DECOMPRESS_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Replicas roll their active segment only on an append, and can compact it only once it is rolled.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// How long the leader waits for a replica to report how far it has compacted, or for a compaction
-/// command to commit.
+/// How long the leader waits for a compaction command to commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Merging delays the deletion of a record by at most `retention.ms` divided by this.
@@ -197,9 +197,7 @@ impl Shared {
         partition: &Partition,
         node: NodeId,
     ) -> Option<LogStream> {
-        let peer = self.peers.get(node);
-        let asked = LogStream::open(&peer, partition.group(), LogIndex::ZERO, Some(LogIndex::ZERO));
-        timeout(REQUEST_TIMEOUT, asked).await.ok()?.ok()
+        LogStream::header(&self.peers.get(node), partition.group()).await
     }
 
     /// Compacts a partition's closed segments up to the offset that the leader has committed for
@@ -224,15 +222,15 @@ impl Shared {
             return;
         }
         let group = partition.group();
-        match self.run_pass(pass).await {
+        match self.run_pass(pass, self.budget.open(group, Work::Compaction)).await {
             Ok(report) => {
                 self.compacted.bytes.fetch_add(report.freed, Ordering::Relaxed);
                 self.compacted.records.fetch_add(report.removed, Ordering::Relaxed);
                 let CompactReport { read, freed, removed: records, .. } = report;
                 info!(%group, offset = %to, records, read, bytes = freed, "log was compacted");
             }
-            // The log was truncated, purged or repaired during the pass. The next round starts
-            // over.
+            // The log was truncated, purged or repaired during the pass, or the disk has no room. The
+            // next round starts over.
             Err(err) if err.kind() == log::ErrorKind::Retry => {}
             Err(err) => {
                 Suspect::report(&self.scrubber.suspects, group, &err);
@@ -241,11 +239,18 @@ impl Shared {
         }
     }
 
-    async fn run_pass(&self, mut pass: log::Compaction) -> Result<CompactReport, log::Error> {
+    async fn run_pass(
+        &self,
+        mut pass: log::Compaction,
+        mut space: Reservation,
+    ) -> Result<CompactReport, log::Error> {
         let throttle = Throttle::new(self.config.compacting.rate_max);
         loop {
+            let fits = space.resize(pass.bytes_needed()).is_ok();
             let step = move || {
-                let stepped = pass.step(STEP_BYTES);
+                let may_continue = fits || pass.keep_keys_in_memory();
+                let stepped =
+                    if may_continue { pass.step(STEP_BYTES) } else { Err(log::Error::Full) };
                 (pass, stepped)
             };
             let stepped = self.blocking(step).await;

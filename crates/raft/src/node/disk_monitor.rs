@@ -3,7 +3,8 @@
 //! When space is low, the node rejects records so that reads, deletions, metadata changes and
 //! consumer groups keep working. There are two thresholds, so that a leader stops before its
 //! followers do. Below `free_min`, the node rejects batches from producers. Below half of it, the
-//! node also rejects records from leaders.
+//! node also rejects records from leaders, except for those that a commit still needs. A leader admits
+//! no records while its quorum needs a follower that is below `free_min`.
 //!
 //! Other programs can still fill the disk. Writes that fail for lack of space then wait in memory
 //! and are retried at every check.
@@ -61,7 +62,13 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
         let written = votes.stats().synced_bytes();
         let query = || {
             let (disk, path) = (Arc::clone(&env.disk), config.data_dir.clone());
-            Box::pin(shared.blocking(move || disk.free_bytes(&path)))
+            let measured = shared.budget.begin_measurement();
+            Box::pin(shared.blocking(move || {
+                let free = disk.free_bytes(&path);
+                // A disk that cannot be measured limits nothing.
+                measured(free.as_ref().map_or(u64::MAX, |free| *free));
+                free
+            }))
         };
         // Keep at most one query outstanding, because each one that hangs blocks a thread.
         match timeout(RESPONSE_TIMEOUT, pending.get_or_insert_with(query)).await {
@@ -99,6 +106,7 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
         let is_idle = || {
             now == DiskSpace::Enough
                 && votes.stats().synced_bytes() == written
+                && shared.budget.is_idle()
                 && votes.in_flight().oldest().is_none()
                 && votes.space_waiters().waiter_count() == 0
         };

@@ -7,6 +7,7 @@
 //! - [`heartbeats`] sends the coalesced heartbeats, and [`pace`] notices when the node is slow.
 //! - [`maintenance`] and [`compaction`] clean the logs.
 //! - [`disk_monitor`] watches the free space, and [`recovery`] handles corruption and data loss.
+//!   [`problems`] names what they have found.
 
 pub(crate) mod bootstrap;
 mod clock_skew;
@@ -18,6 +19,7 @@ mod heartbeats;
 mod log_creator;
 mod maintenance;
 mod pace;
+mod problems;
 pub(crate) mod recovery;
 mod recycling;
 mod release;
@@ -30,11 +32,13 @@ pub(crate) mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
 use futures_util::future::FutureExt;
+use tidelog_log::disk::Disk;
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
 use tidelog_remote::Bucket;
 use tidelog_types::opaque::Opaque;
@@ -47,9 +51,10 @@ use tokio::time::Instant;
 use self::clock_skew::AgreedClock;
 use self::error::Error;
 use self::log_creator::LogCreator;
+use self::problems::Problems;
 use self::recovery::power_loss::CatchUpLogs;
-use self::recovery::scrub;
 use self::recovery::unsafe_recovery::Recovery;
+use self::recovery::{prefix_repair, scrub};
 use self::replica_locks::ReplicaLocks;
 use self::settings::NodeConfig;
 use crate::coordinator::Coordinator;
@@ -65,6 +70,7 @@ use crate::partition::settings::{Configs, LatestConfigs};
 use crate::replica::Replica;
 use crate::replica::recovery_slots::RecoverySlots;
 use crate::store::disk_space::DiskSpace;
+use crate::store::space_budget::SpaceBudget;
 use crate::throttle::Throttle;
 use crate::throttle::background::BackgroundThrottle;
 use crate::throttle::learners::LearnerThrottle;
@@ -113,6 +119,8 @@ struct Shared {
     space: watch::Sender<DiskSpace>,
     /// The free bytes on the disk, once known.
     free: watch::Sender<Option<u64>>,
+    budget: Arc<SpaceBudget>,
+    problems: Problems,
     /// The skew-corrected clock that all Raft groups use.
     clocks: Arc<AgreedClock>,
     /// Whether the local clock was skewed at the last check.
@@ -172,8 +180,10 @@ impl Node {
         env.clock = Arc::clone(&clocks) as _;
         let (disk, flusher) = (Arc::clone(&env.disk), Arc::clone(&env.flusher));
         let (path, node) = (config.data_dir.join("votes.log"), config.node);
-        let votes =
-            executor::run(&*env.executor, move || VotesLog::open(disk, path, flusher, node));
+        let votes = executor::run(&*env.executor, move || {
+            check_votes_exist(&*disk, &path)?;
+            VotesLog::open(disk, path, flusher, node)
+        });
         let votes = votes
             .await?
             .map_err(|source| Error::Log { what: "this broker's Raft votes".to_owned(), source })?;
@@ -192,6 +202,8 @@ impl Node {
             may_merge: AtomicBool::new(false),
             proposals: Arc::new(ProposalSlots::new(peers.hooks())),
             started: Instant::now(),
+            budget: SpaceBudget::new(config.free_min),
+            problems: Problems::default(),
             config,
             env,
             votes,
@@ -231,6 +243,7 @@ impl Node {
         tasks.spawn(maintenance::save_votes(Arc::clone(&shared)).boxed());
         tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)).boxed());
         tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects).boxed());
+        tasks.spawn(prefix_repair::repair_prefixes(Arc::clone(&shared)).boxed());
         tasks.spawn(disk_monitor::monitor_disk(Arc::clone(&shared)).boxed());
         Ok(node)
     }
@@ -342,6 +355,23 @@ impl Node {
             generations: Arc::clone(&self.shared.env.entropy),
         }
     }
+}
+
+/// Fails if `votes.log` is missing from a data directory that has been used. A new file would replay no
+/// journal, and would keep the operator from restoring the old one.
+fn check_votes_exist(disk: &dyn Disk, path: &Path) -> Result<(), log::OpenError> {
+    let metadata = path.with_file_name(RaftGroupId::METADATA.to_string());
+    if !matches!((disk.exists(path), disk.exists(&metadata)), (Ok(false), Ok(true))) {
+        return Ok(());
+    }
+    let reason = "the file is missing; restore it, or empty the directory and let the broker rejoin the \
+                  cluster without its data";
+    Err(log::OpenError::Corrupt {
+        path: path.to_owned(),
+        position: 0,
+        index: None,
+        reason: reason.to_owned(),
+    })
 }
 
 /// How often to check whether a task has panicked.

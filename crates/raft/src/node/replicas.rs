@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, RwLock};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use openraft::Raft;
 use tidelog_log::{self as log, Log, NewEntry, NewLog};
 use tidelog_remote::RemoteLog;
@@ -40,6 +40,7 @@ use crate::replica::catch_up_barrier::CatchUpBarrier;
 use crate::replica::liveness::Liveness;
 use crate::replica::transfer::ask_successor;
 use crate::replica::{PeerHandles, Replica};
+use crate::sources::with_sources;
 use crate::store::applier::{Applier, Machine};
 use crate::store::completion;
 use crate::store::log_store::LogStore;
@@ -232,6 +233,8 @@ impl Node {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         self.close_group(group).await;
+        self.shared.set_closed(group, None);
+        self.shared.budget.forget(group);
         // Take the repair lock, so that we don't delete a log that a repair has open. If a repair
         // is in progress, the deletion fails.
         let repair_guard = RepairGuard::take(&self.shared, group);
@@ -271,6 +274,7 @@ impl Node {
         // election timeout.
         ask_successor(group, replica.successors(), &self.shared.peers).await;
         self.close_group(group).await;
+        self.shared.set_closed(group, Some("it is corrupt, and is being repaired".to_owned()));
         // Mark the log as corrupt on disk. Otherwise the next open could mistake the corruption for
         // a write that a crash interrupted, and truncate the log.
         let env = self.log_env();
@@ -329,7 +333,7 @@ impl Node {
         bootstrap: Bootstrap,
         voters: BTreeSet<NodeId>,
     ) -> BoxFuture<'_, Result<Replica, Error>> {
-        Box::pin(async move {
+        let open = async move {
             let shared = &self.shared;
             // Never write the initial membership if this node has had a replica of the Raft group
             // before, even if stale metadata says that the Raft group is new.
@@ -342,6 +346,7 @@ impl Node {
             if let Some(first) = first {
                 bootstrap::write_if_missing(&log, first).await?;
             }
+            self.cover_log_with_vote(&log).await?;
             let (close, closing) = watch::channel(false);
             let store = LogStore::new(
                 group,
@@ -367,6 +372,8 @@ impl Node {
                 rejections: Arc::clone(&rejections),
                 stragglers,
                 contact: Arc::clone(&contact),
+                log: Arc::clone(&log),
+                start: Arc::clone(&store.start),
             };
             let record = shared.votes.get(group).unwrap_or_default();
             let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
@@ -397,6 +404,7 @@ impl Node {
                 rejections,
                 slots: Arc::clone(&shared.recovery_slots),
                 votes: Arc::clone(&shared.votes),
+                budget: Arc::clone(&shared.budget),
             };
             let replica = Replica::new(raft, store, barrier, progress, others, close);
             if let Some(term) = torn_in {
@@ -405,12 +413,19 @@ impl Node {
                 );
             }
             Ok(replica)
-        })
+        };
+        Box::pin(open.inspect(move |opened: &Result<Replica, Error>| {
+            let reason = opened.as_ref().err().map(|err| match err {
+                Error::Quarantined { reason, .. } => reason.clone(),
+                err => with_sources(err),
+            });
+            self.shared.set_closed(group, reason);
+        }))
     }
 
     /// Opens the Raft group's log. If this node has never stored the log, creates it with the entry
-    /// `first`. If only part of the replica's data is present, the replica is quarantined, because
-    /// it may have forgotten a vote.
+    /// `first`. A replica with missing files is quarantined. If its vote record is missing, it cannot be
+    /// repaired, because it may have forgotten a vote.
     ///
     /// Also returns whether the log's end still needs checking. That is the case if an incomplete
     /// write was discarded there, until the other replicas confirm that no committed entry was
@@ -442,21 +457,37 @@ impl Node {
         };
         match opened {
             Ok(opened) => Ok(opened),
-            Err(err @ log::OpenError::Corrupt { .. }) => {
+            Err(err @ (log::OpenError::Corrupt { .. } | log::OpenError::Missing { .. })) => {
                 Err(self.count_corruption(group, err.to_string()))
             }
             // The corruption was already counted when it was found and the log was marked as
             // corrupt.
             Err(err @ log::OpenError::Unfinished { .. }) => quarantined(&err, true),
-            Err(err @ (log::OpenError::Missing { .. } | log::OpenError::Exists { .. })) => {
-                quarantined(&err, false)
-            }
+            Err(err @ log::OpenError::Exists { .. }) => quarantined(&err, false),
             // The caller should retry.
             Err(full @ log::OpenError::Full { .. }) => {
                 Err(io::Error::new(io::ErrorKind::StorageFull, full).into())
             }
             Err(source) => Err(Error::Log { what: group.to_string(), source }),
         }
+    }
+
+    /// Raises a vote that is older than the log's last entry, which means that `votes.log` was rolled
+    /// back. That entry's term had a leader, so this replica must not vote in it again.
+    async fn cover_log_with_vote(&self, log: &Log) -> io::Result<()> {
+        let (group, term) = (log.group(), log.last().unwrap_or_default().term);
+        let saved = self.shared.votes.get(group).and_then(|record| record.vote);
+        if saved.map_or(Term(0), |vote| vote.term) >= term {
+            return Ok(());
+        }
+        error!(%group, %term, ?saved, "the saved vote is older than the log: votes.log has been rolled back");
+        let (done, written) = completion::channel();
+        let vote = log::Vote { term, node: Some(self.id()), committed: false };
+        self.shared.votes.save_vote(group, vote, done);
+        written.await?;
+        self.shared.scrubber.counters.found();
+        self.shared.scrubber.counters.repaired();
+        Ok(())
     }
 
     /// Counts a corruption that prevents a replica from opening, and returns the error that

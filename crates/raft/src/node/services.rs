@@ -16,7 +16,9 @@ use crate::link::heartbeat_tracker::HeartbeatTracker;
 use crate::link::peer::Pace;
 use crate::link::peers::Peers;
 use crate::link::server::{Host, RequestHandler};
+use crate::replica::completeness::Completeness;
 use crate::store::disk_space::DiskSpace;
+use crate::store::space_budget::SpaceBudget;
 
 impl Host for Shared {
     fn heartbeats(&self) -> &HeartbeatTracker {
@@ -54,6 +56,19 @@ impl Host for Shared {
 
     fn is_clock_suspect(&self) -> bool {
         self.clocks.is_suspect()
+    }
+
+    fn budget(&self) -> &Arc<SpaceBudget> {
+        &self.budget
+    }
+
+    fn is_complete(&self, group: RaftGroupId) -> bool {
+        let is_intact = self.scrubber.unrepaired().iter().all(|(other, _)| *other != group);
+        self.replica(group).is_some_and(|replica| {
+            is_intact
+                && replica.failure().is_none()
+                && replica.completeness() == Completeness::Complete
+        })
     }
 
     fn is_restarting(&self) -> bool {

@@ -114,7 +114,8 @@ impl Node {
         paces.filter(|(_, pace)| pace.is_slow).map(|(node, _)| node).collect()
     }
 
-    /// Whether a live voter lacks an entry that was committed 10 s ago. Leaders tell all nodes.
+    /// Whether a live voter lacks an entry that was committed 10 s ago, has lost records or is out of
+    /// service. Every node knows that about every Raft group.
     #[must_use]
     pub fn is_lagging(&self, group: RaftGroupId, voter: NodeId) -> bool {
         self.shared.heartbeats.is_lagging(group, voter)

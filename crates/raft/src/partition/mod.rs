@@ -168,7 +168,12 @@ impl Partition {
     fn check_disk(&self) -> Result<(), ProposeError> {
         match *self.space.borrow() {
             DiskSpace::Hangs => Err(ProposeError::DiskHangs),
-            DiskSpace::Enough if !self.replica.log.waits_for_space() => Ok(()),
+            DiskSpace::Enough if !self.replica.log.waits_for_space() => {
+                let full = self.replica.full_quorum();
+                full.map_or(Ok(()), |full| {
+                    Err(ProposeError::QuorumFull { nodes: Vec::from_iter(full) })
+                })
+            }
             _ => Err(ProposeError::StorageFull),
         }
     }
@@ -212,6 +217,14 @@ impl Partition {
             return Ok(());
         }
         self.replica.linearize().await.map_err(rejected)
+    }
+
+    /// Whether the process has just been paused. A leader must then call [`Partition::linearize`] before
+    /// it reports its high watermark, even if it still counts as ready.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn was_paused(&self) -> bool {
+        self.replica.was_paused()
     }
 
     /// Records that a client waits for this partition, so that its election goes before those of

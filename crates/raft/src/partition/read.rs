@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::Partition;
 use crate::environment::executor;
+use crate::replica::completeness::Completeness;
 use crate::store::machines::Progress;
 use crate::store::suspect::Suspect;
 use crate::throttle::background::{FileRead, ReadPause};
@@ -165,6 +166,7 @@ impl Partition {
     /// # Errors
     /// See [`ReadError`].
     pub async fn offset_at(&self, at: Timestamp) -> Result<Option<(Offset, Timestamp)>, ReadError> {
+        self.check_complete()?;
         let watermarks = self.watermarks();
         let log = Arc::clone(&self.replica.log);
         let start = self.local_start();
@@ -213,6 +215,16 @@ impl Partition {
         Ok(watermarks.readable)
     }
 
+    /// Fails while the replica lacks its oldest records. A retry succeeds once they are restored.
+    fn check_complete(&self) -> Result<(), ReadError> {
+        match self.replica.completeness() {
+            Completeness::Missing(missing) => Err(ReadError::Retry(format!(
+                "{missing} on this broker; see `tidelog cluster health`"
+            ))),
+            Completeness::Complete | Completeness::Unverified => Ok(()),
+        }
+    }
+
     fn read_error(&self, offset: Offset, err: &log::Error) -> ReadError {
         match err.kind() {
             log::ErrorKind::Corrupt => {
@@ -225,10 +237,11 @@ impl Partition {
                 if offset < log_start {
                     ReadError::OutOfRange { offset, log_start, high_watermark }
                 } else {
-                    ReadError::Retry(err.to_string())
+                    self.check_complete().err().unwrap_or_else(|| ReadError::Retry(err.to_string()))
                 }
             }
             log::ErrorKind::Fatal => {
+                Suspect::report(&self.suspects, self.replica.group, err);
                 self.replica.log.close_unreadable(err);
                 ReadError::Storage(err.to_string())
             }

@@ -16,12 +16,14 @@ use tonic::Status;
 use tracing::debug;
 
 use super::Replica;
+use super::completeness::Completeness;
 use super::leadership::Role;
 use crate::config::{SnapshotData, TypeConfig, Vote, log_id, position};
 use crate::follower_reads::FollowerReads;
 use crate::link::contact::{Claim, Verdict};
 use crate::link::server::RequestHandler;
 use crate::link::wire::Candidacy;
+use crate::store::log_start::LogStart;
 
 impl RequestHandler for Replica {
     fn append(
@@ -160,6 +162,9 @@ impl RequestHandler for Replica {
         let replica = self.clone();
         Box::pin(async move {
             replica.linearize().await.map_err(|err| err.to_string())?;
+            if let Completeness::Missing(missing) = replica.completeness() {
+                return Err(format!("the leader cannot be copied yet: {missing}"));
+            }
             let vote = replica.current_vote().await?;
             // Check that we still lead: a leader of a later term may have contacted us since the
             // quorum confirmed our leadership.
@@ -170,6 +175,10 @@ impl RequestHandler for Replica {
 
     fn follower_reads(&self) -> &Arc<FollowerReads> {
         &self.follower_reads
+    }
+
+    fn start(&self) -> &LogStart {
+        &self.start
     }
 
     fn log(&self) -> Arc<Log> {

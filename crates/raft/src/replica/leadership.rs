@@ -89,6 +89,10 @@ pub(super) async fn track_leadership(
         liveness.contact.set_leadership(leads.then_some(now.term), |node| {
             members.membership().get_node(node).is_some()
         });
+        let is_new_membership = std::mem::replace(&mut membership, *members.log_id()) != membership;
+        if is_new_membership {
+            liveness.contact.set_voters(members.membership().get_joint_config().clone());
+        }
         let Assessment { coverage, quorum_silence, member_silence } = liveness.assess(&raft, now);
         liveness.set_applied(coverage);
         let has_quorum = canary!(DeposedLeaderServes) || quorum_silence < QUORUM_SILENCE_MAX;
@@ -106,7 +110,7 @@ pub(super) async fn track_leadership(
                 info!(%group, epoch = now.term.0, "lost leadership");
             }
         }
-        if std::mem::replace(&mut membership, *members.log_id()) != membership || now != before {
+        if is_new_membership || now != before {
             liveness.tracker.record_change();
         }
         let timer_starts = election.set_awake(coverage != Coverage::Following);

@@ -7,6 +7,7 @@
 //! - [`liveness`] replaces the heartbeats and the [`election_timer`] with the node's own.
 //! - [`recovery_slots`] bounds the work after a broker has stopped or returned.
 //! - [`catch_up_barrier`] and [`torn_tail`] restrict the votes of a replica that lost entries.
+//! - [`completeness`] finds out whether a replica has lost its oldest records.
 //! - [`reconfigure`] changes the membership.
 //! - [`snapshot`] copies the records that the snapshot of a compacted partition includes.
 //!
@@ -15,6 +16,7 @@
 
 pub(crate) mod catch_up_barrier;
 pub(crate) mod commands;
+pub(crate) mod completeness;
 mod election_timer;
 mod failover;
 pub(crate) mod handle;
@@ -65,8 +67,10 @@ use crate::link::rejections::PreVoteRejections;
 use crate::store::applier::Applier;
 use crate::store::completion;
 use crate::store::disk_space::DiskSpace;
+use crate::store::log_start::LogStart;
 use crate::store::log_store::LogStore;
 use crate::store::machines::Progress;
+use crate::store::space_budget::SpaceBudget;
 
 /// The handles through which a replica reaches its peers and observes its node.
 pub(crate) struct PeerHandles {
@@ -76,6 +80,7 @@ pub(crate) struct PeerHandles {
     pub(crate) rejections: Arc<PreVoteRejections>,
     pub(crate) slots: Arc<RecoverySlots>,
     pub(crate) votes: Arc<VotesLog>,
+    pub(crate) budget: Arc<SpaceBudget>,
 }
 
 /// A running openraft instance and our state around it. Clones refer to the same replica.
@@ -88,6 +93,9 @@ pub(crate) struct Replica {
     pub(crate) me: NodeId,
     pub(crate) raft: Opaque<Raft<TypeConfig, Applier>>,
     pub(crate) log: Arc<Log>,
+    pub(crate) start: Arc<LogStart>,
+    /// Why the missing records at the start of the log could not be restored.
+    pub(crate) loss: Arc<Mutex<Option<String>>>,
     /// Restricts voting and campaigning while this replica may be missing entries that it once
     /// acked.
     barrier: Arc<CatchUpBarrier>,
@@ -133,9 +141,9 @@ impl Replica {
         others: PeerHandles,
         closing: watch::Sender<bool>,
     ) -> Self {
-        let PeerHandles { liveness, peers, space, rejections, slots, votes } = others;
-        let log = Arc::clone(&store.log);
-        let snapshots = Arc::new(Snapshots::new(store, progress.clone()));
+        let PeerHandles { liveness, peers, space, rejections, slots, votes, budget } = others;
+        let (log, start) = (Arc::clone(&store.log), Arc::clone(&store.start));
+        let snapshots = Arc::new(Snapshots::new(store, progress.clone(), budget));
         let (me, group) = (*raft.node_id(), log.group());
         let (sender, leadership) = watch::channel(Leadership::default());
         let is_caught_up = raft.config().enable_elect;
@@ -171,6 +179,8 @@ impl Replica {
             me,
             raft: Opaque::new(raft),
             log,
+            start,
+            loss: Arc::default(),
             barrier,
             torn_tail_wait: Arc::default(),
             leadership,
@@ -241,6 +251,16 @@ impl Replica {
         is_ready && self.has_majority(&(&(&self.voters() - &peers.live()) | &unable(peers)))
     }
 
+    /// The followers whose lack of disk space keeps this leader from admitting records.
+    pub(crate) fn full_quorum(&self) -> Option<BTreeSet<NodeId>> {
+        self.liveness.contact.full_quorum(&self.failover.peers)
+    }
+
+    /// Whether this replica may have lost its leadership without noticing yet.
+    pub(crate) fn was_paused(&self) -> bool {
+        self.liveness.tracker.was_paused()
+    }
+
     /// Resets the replication backoff for `node`, which is reachable again.
     pub(crate) fn peer_returned(&self, node: NodeId) -> BoxFuture<'static, ()> {
         if self.leadership.borrow().role != Role::Leader || self.liveness.contact.is_paused(node) {
@@ -253,15 +273,16 @@ impl Replica {
         })
     }
 
-    /// Deletes the segments at the start of the log that the state machine no longer needs.
+    /// Deletes the segments at the start of the log that the state machine no longer needs, and backs
+    /// up the checkpoint that it starts from.
     pub(crate) fn clean(&self) -> BoxFuture<'static, ()> {
-        if !self.log.has_closed() && !self.log.is_copying() {
+        if !self.log.has_closed() && !self.log.is_copying() && !self.log.needs_backup() {
             return Box::pin(std::future::ready(()));
         }
         let replica = self.clone();
         Box::pin(async move {
             let found = replica.raft.with_state_machine(|applier| {
-                Box::pin(std::future::ready((applier.purge_due(), applier.machine.retained_from())))
+                Box::pin(std::future::ready((applier.purge_due(), applier.retained_from())))
             });
             let Ok((is_due, retained)) = found.await else { return };
             let mut deleted = replica.expire_partial_copy().await;
@@ -272,10 +293,18 @@ impl Replica {
             if let Err(err) = deleted {
                 debug!(group = %replica.group, %err, "cannot delete old log segments");
             }
+            if replica.log.needs_backup()
+                && let Err(err) = replica.blocking(Log::back_up_checkpoints).await
+            {
+                debug!(group = %replica.group, %err, "cannot back up a checkpoint");
+            }
             if !is_due {
                 return;
             }
-            if let Err(err) = replica.raft.trigger().snapshot().await {
+            // A leader postpones the purge of entries that it is sending, and openraft forgets that
+            // when it steps down. Only a higher index than before makes it try again.
+            let trigger = replica.raft.trigger();
+            if let Err(err) = trigger.snapshot().await.and(trigger.purge_log(u64::MAX).await) {
                 debug!(group = %replica.group, %err, "cannot delete old log segments");
             }
             // openraft keeps the entries that a paused replication stream is about to send.

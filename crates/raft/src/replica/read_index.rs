@@ -23,6 +23,7 @@ use super::{Rejected, Replica};
 use crate::config::Vote;
 use crate::link::peer::Coalescing;
 use crate::link::server::RequestHandler;
+use crate::link::window::Urgency;
 use crate::link::wire;
 
 /// How long a voter may take to confirm that this replica is still the leader, including the time
@@ -148,7 +149,7 @@ impl Replica {
         let response = async {
             let control = self.failover.peers.get(voter).connected().await?.control;
             let mut stream = control.stream(self.group.to_bytes().to_vec());
-            stream.send(RequestBody::Append(heartbeat), 0).await.ok()?;
+            stream.send(RequestBody::Append(heartbeat), 0, Urgency::Live).await.ok()?;
             stream.next_response().await.ok()
         };
         let response = timeout(TIMEOUT, response).await.ok()??;

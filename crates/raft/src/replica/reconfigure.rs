@@ -6,7 +6,8 @@
 //! 1. Finish a joint membership that is in progress.
 //! 2. Add missing nodes as learners, and wait for them to catch up (Raft thesis, section 4.2.1).
 //! 3. If the leader is not in the target, transfer leadership (Raft thesis, section 4.2.2).
-//! 4. Replace the voters by joint consensus (Raft paper, section 6).
+//! 4. Replace the voters by joint consensus (Raft paper, section 6), once a majority of the new ones
+//!    has reported a complete log.
 //! 5. Remove the learners that are not in the target.
 
 use std::collections::BTreeSet;
@@ -147,7 +148,17 @@ impl Replica {
             Next::Learn(nodes) => {
                 ChangeMembers::AddNodes(nodes.into_iter().map(|node| (node, ())).collect())
             }
-            Next::Vote(nodes) => ChangeMembers::ReplaceAllVoters(nodes),
+            Next::Vote(nodes) => {
+                let removes = stored.voter_ids().any(|voter| !nodes.contains(&voter));
+                // A removed voter deletes its replica, which may have the last copy of some records.
+                if removes
+                    && self.complete_among(nodes.clone(), LogIndex::ZERO).await.len() * 2
+                        <= nodes.len()
+                {
+                    return Ok(MemberStep::Waiting { learners: Vec::new() });
+                }
+                ChangeMembers::ReplaceAllVoters(nodes)
+            }
             Next::Forget(nodes) => ChangeMembers::RemoveNodes(nodes),
         };
         // Fail if the leader or the membership has changed since we chose this step.

@@ -2,6 +2,10 @@
 //!
 //! The leader sends only the checkpoint. The follower fetches the records before openraft sees the
 //! snapshot, so it never counts towards a quorum without them.
+//!
+//! The copy is written beside the old log. If only one of them fits, the follower first deletes its closed
+//! segments, provided that a majority has a complete log without it. The end of its log stays, so its
+//! votes remain safe.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,8 +15,9 @@ use tidelog_log::{self as log, CopiedLog, Log, RecordCopy};
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::{LogIndex, NodeId, Offset, canary};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
+use tracing::warn;
 
 use super::Replica;
 use crate::RepairError;
@@ -21,17 +26,24 @@ use crate::environment::executor;
 use crate::link::read_records::copy_snapshot;
 use crate::sources::with_sources;
 use crate::store::applier::as_snapshot;
-use crate::store::disk_space::DiskSpace;
 use crate::store::log_store::LogStore;
 use crate::store::machines::Progress;
+use crate::store::membership_codec;
+use crate::store::space_budget::{SpaceBudget, Work};
 
 /// How long a partial copy waits for a leader to continue it.
 const PARTIAL_COPY_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How often a follower that has deleted its segments tries to start the copy, and the delay between
+/// the attempts. The deletion and the next measurement of the disk take a moment.
+const ROOM_ATTEMPTS: u32 = 20;
+const ROOM_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) struct Snapshots {
     store: LogStore,
     progress: watch::Receiver<Progress>,
     partial: Arc<Mutex<Partial>>,
+    budget: Arc<SpaceBudget>,
 }
 
 #[derive(Default)]
@@ -41,8 +53,12 @@ struct Partial {
 }
 
 impl Snapshots {
-    pub(super) fn new(store: LogStore, progress: watch::Receiver<Progress>) -> Self {
-        Self { store, progress, partial: Arc::default() }
+    pub(super) fn new(
+        store: LogStore,
+        progress: watch::Receiver<Progress>,
+        budget: Arc<SpaceBudget>,
+    ) -> Self {
+        Self { store, progress, partial: Arc::default(), budget }
     }
 
     pub(super) async fn read_records(
@@ -104,25 +120,74 @@ impl Replica {
     }
 
     async fn fetch_records(
-        mut self,
+        self,
         leader: NodeId,
         data: SnapshotData,
         mut partial: OwnedMutexGuard<Partial>,
     ) -> Result<OwnedMutexGuard<Partial>, RepairError> {
-        let peer = self.failover.peers.get(leader);
         let mut closing = self.closing.subscribe();
         let mut earlier = partial.copy.take().map(|copy| *copy);
-        let lacks_space = |space: &DiskSpace| matches!(space, DiskSpace::VeryLow | DiskSpace::Full);
+        let before = earlier.as_ref().map(RecordCopy::offsets);
         let copied = tokio::select! {
             biased;
             _ = closing.wait_for(|closing| *closing) => Err(RepairError::NoHelp("the replica is closing".to_owned())),
-            _ = self.space.wait_for(lacks_space) => Err(log::Error::Full.into()),
-            copied = copy_snapshot(&peer, &*self.snapshots.store.executor, &self.log, &data, &mut earlier) => copied,
+            copied = self.copy_within_budget(leader, &data, &mut earlier) => copied,
         };
-        partial.expires = Some(Instant::now() + PARTIAL_COPY_TIMEOUT);
+        self.start.set_discarding(false);
+        if copied.is_ok() || earlier.as_ref().map(RecordCopy::offsets) != before {
+            partial.expires = Some(Instant::now() + PARTIAL_COPY_TIMEOUT);
+        }
         partial.copy = earlier.map(Box::new);
         partial.copy = Some(Box::new(copied?));
         Ok(partial)
+    }
+
+    async fn copy_within_budget(
+        &self,
+        leader: NodeId,
+        data: &SnapshotData,
+        earlier: &mut Option<RecordCopy>,
+    ) -> Result<RecordCopy, RepairError> {
+        let (peer, executor) = (self.failover.peers.get(leader), &*self.snapshots.store.executor);
+        let mut attempts = 0;
+        loop {
+            let mut space = self.snapshots.budget.open(self.group, Work::Copy);
+            let refusal =
+                match copy_snapshot(&peer, executor, &self.log, data, earlier, &mut space).await {
+                    Err(RepairError::NoSpace(refusal)) if attempts < ROOM_ATTEMPTS => refusal,
+                    copied => return copied,
+                };
+            drop(space);
+            if attempts == 0 {
+                let closed: u64 =
+                    self.log.segments().iter().rev().skip(1).map(|old| old.bytes).sum();
+                if !refusal.needs_freed(closed) || !self.is_dispensable(data).await {
+                    return Err(refusal.into());
+                }
+                warn!(group = %self.group, bytes = closed, "deleting a replica's segments to make room for its copy");
+                self.start.set_discarding(true);
+            }
+            attempts += 1;
+            self.clean().await;
+            sleep(ROOM_DELAY).await;
+        }
+    }
+
+    /// Whether a majority of the voters, without this replica, has all the records of `snapshot`.
+    async fn is_dispensable(&self, snapshot: &SnapshotData) -> bool {
+        let checkpoint = &snapshot.checkpoint;
+        let Ok(stored) = membership_codec::decode_stored(&mut &checkpoint.machine[..]) else {
+            return false;
+        };
+        let others = stored.voter_ids().filter(|voter| *voter != self.me);
+        let complete = self.complete_among(Vec::from_iter(others), checkpoint.index).await;
+        let sets = stored.membership().get_joint_config();
+        sets.iter().all(|voters| voters.intersection(&complete).count() * 2 > voters.len())
+    }
+
+    /// Whether a copy that will replace the log has begun.
+    pub(crate) fn is_copying(&self) -> bool {
+        self.log.is_copying() || self.snapshots.partial.try_lock().is_err()
     }
 
     /// Deletes a copy that no leader has continued.

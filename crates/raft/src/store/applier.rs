@@ -105,6 +105,7 @@ impl Applier {
         if let Some(start) = start {
             applier.restore(&start)?;
         }
+        applier.publish_start();
         Ok(applier)
     }
 
@@ -112,10 +113,23 @@ impl Applier {
         let mut rest = &start.machine[..];
         self.membership = membership_codec::decode_stored(&mut rest).map_err(io::Error::other)?;
         self.machine.restore(rest)?;
+        self.publish_start();
         self.machine.publish();
         self.applied = start.frontier.last;
         self.frontier = start.frontier;
         Ok(())
+    }
+
+    /// Call this before the machine publishes its state, which lets other tasks delete segments.
+    fn publish_start(&self) {
+        if let Some(partition) = self.machine.partition() {
+            self.store.start.publish(partition);
+        }
+    }
+
+    /// The first offset that the log must keep, or `None` if it needs no old entries.
+    pub(crate) fn retained_from(&self) -> Option<Offset> {
+        Some(self.machine.retained_from()?.max(self.store.start.deletable_end()))
     }
 
     /// Serializes the membership and the state machine for a checkpoint.
@@ -158,7 +172,7 @@ impl Applier {
     /// Returns the first index of the oldest segment that the Raft log must keep. Its checkpoint
     /// becomes the next Raft snapshot, so earlier segments can be deleted or released.
     fn snapshot_index(&self) -> Option<LogIndex> {
-        let retained = self.machine.retained_from().filter(|_| !canary!(PurgeTakesRetained));
+        let retained = self.retained_from().filter(|_| !canary!(PurgeTakesRetained));
         // After a restart, the machine does not know that this replica has evicted segments.
         let keep_from = retained.unwrap_or(Offset(u64::MAX)).max(self.log.log_start());
         // Find the newest segment that starts at or before `keep_from` and has `started` set. That
@@ -222,6 +236,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 answers.push((responder, outcome));
             }
         }
+        self.publish_start();
         // Publish before responding, so that a producer that has its ack can read the record.
         self.machine.publish();
         failpoint!("replica", "apply", After);
@@ -313,8 +328,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             None => retained_start(&self.store, None).await?,
         };
         let Some(checkpoint) = checkpoint else { return Ok(None) };
-        let segments = self.log.snapshot_segments(checkpoint.frontier.next_offset);
-        as_snapshot(SnapshotData { checkpoint, segments, copy: None })
+        as_snapshot(SnapshotData::with_records_of(&self.log, checkpoint))
     }
 }
 

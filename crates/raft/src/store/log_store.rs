@@ -13,6 +13,7 @@ use tidelog_types::{LogIndex, RaftGroupId, canary, failpoint};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
+use super::log_start::LogStart;
 use super::suspect::Suspect;
 use super::{completion, disk_space, entry};
 use crate::config::{Entry, LogId, TypeConfig, Vote, log_id, position, raft_vote, stored_vote};
@@ -64,6 +65,7 @@ pub(crate) struct LogStore {
     /// Becomes true when the replica is closing, which aborts any wait.
     closing: watch::Receiver<bool>,
     pub(crate) disk_wait: DiskWait,
+    pub(crate) start: Arc<LogStart>,
 }
 
 impl fmt::Debug for LogStore {
@@ -82,8 +84,19 @@ impl LogStore {
         background: Arc<BackgroundThrottle>,
         closing: watch::Receiver<bool>,
     ) -> Self {
-        let (damage, disk_wait) = Default::default();
-        Self { group, log, votes, executor, suspects, background, damage, closing, disk_wait }
+        let (damage, disk_wait, start) = Default::default();
+        Self {
+            group,
+            log,
+            votes,
+            executor,
+            suspects,
+            background,
+            damage,
+            closing,
+            disk_wait,
+            start,
+        }
     }
 
     /// Waits for a write, which a full disk can delay indefinitely. Fails if the replica closes

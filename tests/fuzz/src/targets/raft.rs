@@ -74,7 +74,7 @@ fn requests() -> [v1::RaftRequest; 2] {
         prev: Some(at),
         commit: Some(at),
         entries: entries.collect(),
-        acked: None,
+        ..v1::AppendRequest::default()
     };
     let asked = v1::VoteRequest { vote: Some(vote), last: Some(at), leadership_transfer: true };
     [Body::Append(append), Body::Vote(asked)]

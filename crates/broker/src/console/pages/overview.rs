@@ -55,6 +55,7 @@ pub(in crate::console) fn health_json(health: &ClusterHealthResponse) -> Value {
             .chain(&health.mirror_warnings)
             .chain(&health.remote_warnings)
             .chain(&health.limit_warnings)
+            .chain(&health.storage_warnings)
             .chain(&health.placement_warnings),
     );
     json!({"status": status, "summary": health.summary, "warnings": warnings})

@@ -32,7 +32,7 @@ pub(super) fn summary(session: &Session, topic: &TopicDescription) -> Value {
         "is_protected": is_on(topic, "deletion.protection"),
         "replicas": topic.partitions.first().map(|it| it.replicas.len()),
         "offline": count(|it| it.leader.is_none()),
-        "under_replicated": count(|it| it.alive_replicas.len() < it.replicas.len()),
+        "under_replicated": count(|it| it.alive_replicas.len() < it.replicas.len() || !it.out_of_sync_replicas.is_empty()),
         "records": activity.as_ref().map(|it| it.offsets()), "bytes": activity.as_ref().map(|it| it.log_bytes()),
         "produced": activity.as_ref().map(|it| it.produced_bytes), "fetched": activity.as_ref().map(|it| it.fetched_bytes),
     })
@@ -68,6 +68,7 @@ pub(in crate::console) async fn partition_rows(
         json!({
             "partition": it.partition, "leader": it.leader.as_ref().map(|leader| leader.broker_id),
             "replicas": it.replicas, "alive_replicas": it.alive_replicas,
+            "out_of_sync_replicas": it.out_of_sync_replicas,
             "start_offset": range.as_ref().ok().map(|it| it.start), "end_offset": range.ok().map(|it| it.end),
             "bytes": activity.as_ref().map(|activity| activity.partition_bytes(it.partition)),
         })

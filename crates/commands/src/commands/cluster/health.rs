@@ -207,6 +207,7 @@ impl From<Health> for HealthView {
                 health.mirror_warnings,
                 health.remote_warnings,
                 health.limit_warnings,
+                health.storage_warnings,
                 health.placement_warnings,
             ]
             .concat(),

@@ -144,6 +144,7 @@ impl From<PartitionDescription> for PartitionView {
             replicas: ids(partition.replicas),
             live_replicas: ids(partition.alive_replicas),
             out_of_service: Vec::new(),
+            out_of_sync: ids(partition.out_of_sync_replicas),
             joining: ids(partition.joining_replicas),
             leaving: ids(partition.leaving_replicas),
             log_start: None,

@@ -28,6 +28,8 @@ pub(crate) struct PartitionView {
     /// Replicas whose broker is alive, but that are out of service until their corruption or disk
     /// failure is repaired.
     pub(crate) out_of_service: Vec<u32>,
+    /// Replicas whose broker is alive, but that lag, have lost records or are out of service.
+    pub(crate) out_of_sync: Vec<u32>,
     pub(crate) joining: Vec<u32>,
     pub(crate) leaving: Vec<u32>,
     pub(crate) log_start: Option<u64>,
@@ -89,18 +91,21 @@ impl TopicView {
 }
 
 impl PartitionView {
-    /// Returns whether any replica is unavailable.
+    /// Returns whether any replica is unavailable or out of sync.
     pub(crate) fn is_under_replicated(&self) -> bool {
-        self.live_replicas.len() < self.replicas.len()
+        self.live_replicas.len() < self.replicas.len() || !self.out_of_sync.is_empty()
     }
 
-    /// Formats the live replicas, followed by those that are out of service for repair: `1,2 (3
-    /// out)`.
+    /// Formats the live replicas, followed by those that are behind or out of service for repair:
+    /// `1 (2 behind) (3 out)`.
     pub(crate) fn live(&self) -> String {
-        match &self.out_of_service[..] {
-            [] => ids(&self.live_replicas),
-            out => format!("{} ({} out)", ids(&self.live_replicas), ids(out)),
-        }
+        let (behind, current): (Vec<u32>, Vec<u32>) =
+            self.live_replicas.iter().partition(|id| self.out_of_sync.contains(id));
+        let notes = [(&behind, "behind"), (&self.out_of_service, "out")].into_iter();
+        let notes = notes.filter(|(brokers, _)| !brokers.is_empty());
+        notes.fold(ids(&current), |cell, (brokers, note)| {
+            format!("{cell} ({} {note})", ids(brokers))
+        })
     }
 
     /// Returns whether no replica is being added or removed.
@@ -181,6 +186,7 @@ mod tests {
             replicas: vec![1, 2, 3],
             live_replicas: vec![2],
             out_of_service: Vec::new(),
+            out_of_sync: Vec::new(),
             joining: Vec::new(),
             leaving: Vec::new(),
             log_start: Some(5),
@@ -192,5 +198,9 @@ mod tests {
         assert_eq!(ids(&[]), "-");
         partition.out_of_service = vec![1, 3];
         assert_eq!(partition.live(), "2 (1,3 out)");
+        (partition.live_replicas, partition.out_of_service) = (vec![1, 2, 3], Vec::new());
+        partition.out_of_sync = vec![3];
+        assert!(partition.is_under_replicated());
+        assert_eq!(partition.live(), "1,2 (3 behind)");
     }
 }

@@ -98,6 +98,7 @@ fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
             }),
             replicas: partition.replicas.iter().map(|broker| broker.0).collect(),
             alive_replicas: Vec::new(),
+            out_of_sync_replicas: Vec::new(),
             leaving_replicas: partition.leaving.iter().map(|one| one.node.broker.0).collect(),
             joining_replicas: joining(machine, partition),
         }

@@ -149,6 +149,9 @@ impl Session {
                 || Error::new(ErrorCode::OffsetOutOfRange, format!("offset {offset} is negative"));
             let next = Offset::from_wire(offset).ok_or_else(negative)?;
             let mut view = partition.watermarks();
+            if partition.was_paused() {
+                view = Box::pin(fresh_view(&self.core, &cluster, partition)).await?;
+            }
             if !(view.progress.log_start..=view.progress.high_watermark).contains(&next) {
                 // The offset is rarely out of range. Box the futures that handle this case, because
                 // they would otherwise enlarge the future of every call.

@@ -50,7 +50,9 @@ impl Leader<'_> {
             })?;
             highest = highest.max(std::ops::Range::<Offset>::from(local).start);
         }
-        Ok(highest)
+        // A replica that starts later than any eviction allows has lost records, which others have.
+        let placeholders_end = archive.adopted.map(|(end, _)| end).unwrap_or_default();
+        Ok(highest.min(archive.evictable_end.max(placeholders_end).max(self.log_start())))
     }
 
     /// A change of a config must not delete what retention would spare.

@@ -59,7 +59,7 @@ pub(super) fn complete_software(machine: &Machine, brokers: &mut [Broker]) {
     }
 }
 
-/// Fills in the current leader and the live replicas of each partition.
+/// Fills in the current leader and the state of the replicas of each partition.
 pub(super) fn complete_topic(
     session: &Session,
     cluster: &Cluster,
@@ -67,6 +67,7 @@ pub(super) fn complete_topic(
     topic: &mut TopicDescription,
 ) {
     let id = topic.id.parse().unwrap_or(TopicId(0));
+    let machine = cluster.machine();
     for partition in &mut topic.partitions {
         let group = RaftGroupId::new(id, PartitionId(partition.partition));
         // A local replica may know a newer leader than the stored description names, so take the
@@ -76,5 +77,9 @@ pub(super) fn complete_topic(
         partition.leader = leader.map(|hint| cluster.locate(hint, &session.listener()));
         let replicas = partition.replicas.iter().copied();
         partition.alive_replicas = replicas.filter(|id| live.contains(&BrokerId(*id))).collect();
+        if let Some(stored) = machine.partition(group) {
+            let behind = cluster.replication(&machine, live, group, stored).out_of_sync;
+            partition.out_of_sync_replicas = behind.into_iter().map(|broker| broker.0).collect();
+        }
     }
 }

@@ -204,17 +204,11 @@ impl Session {
             let voters = || partition.voters.iter().map(|node| node.broker);
             let mut replicas = partition.replicas.clone();
             replicas.extend(voters().filter(|id| !partition.replicas.contains(id)));
-            let current = || {
-                partition.voters.iter().filter(|node| {
-                    !machine.has_removed(**node) && !cluster.node.is_lagging(group, **node)
-                })
-            };
-            let is_live_voter =
-                |id: &BrokerId| live.contains(id) && current().any(|node| node.broker == *id);
+            let in_sync = cluster.replication(machine, live, group, partition).in_sync;
             PartitionLayout {
                 leader: leader.map(|(node, _)| node.broker).filter(is_reachable),
                 leader_epoch: leader.map(|(_, term)| term.to_leader_epoch()),
-                live_voters: replicas.iter().copied().filter(is_live_voter).collect(),
+                live_voters: replicas.iter().copied().filter(|id| in_sync.contains(id)).collect(),
                 offline: replicas.iter().copied().filter(|id| !live.contains(id)).collect(),
                 replicas,
             }

@@ -4,12 +4,13 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::try_join;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Status;
 use tracing::debug;
 
-use super::{Connection, Peer, PeerStatus, Probing};
+use super::{Coalescing, Connection, Peer, PeerStatus, Probing};
 use crate::environment::connector::Connector;
 use crate::link::backoff::Backoff;
 use crate::link::round_trips::RoundTrips;
@@ -114,23 +115,32 @@ impl Peer {
         connector: &dyn Connector,
         address: &str,
     ) -> Result<Connection, DialError> {
-        let channel = channel::open(connector, address, Some(self.node.broker)).await?;
-        let appends = Session::open(channel.clone(), self.hello.clone(), self.sinks.hooks);
-        let control = Session::open(channel.clone(), self.hello.clone(), self.sinks.hooks);
-        let (appends, control) = futures_util::future::try_join(appends, control).await?;
-        Ok(Connection { appends, control, channel })
+        let broker = Some(self.node.broker);
+        let session = |channel| Session::open(channel, self.hello.clone(), self.sinks.hooks);
+        let control = async {
+            let channel = channel::open(connector, address, broker).await?;
+            Ok::<_, DialError>((session(channel.clone()).await?, channel))
+        };
+        let appends = async {
+            let (bulk, last_read) = channel::open_watched(connector, address, broker).await?;
+            Ok((session(bulk.clone()).await?, bulk, last_read))
+        };
+        let ((control, channel), (appends, bulk, last_read)) = try_join(control, appends).await?;
+        Ok(Connection { appends, control, channel, bulk, last_read })
     }
 
     /// Probes the connection until it breaks or falls silent.
     async fn serve(&self, connection: Connection, probing: Probing, run: &mut Option<u64>) {
         let control = Arc::clone(&connection.control);
         let appends = Arc::clone(&connection.appends);
+        let last_read = Arc::clone(&connection.last_read);
         // The peer may have restarted with another version.
         self.observed.locked().coalesces = None;
         self.connection.send_replace(Some(connection));
         self.set_status(PeerStatus::Live);
 
         let silence = async {
+            let mut was_stalled = false;
             loop {
                 let asked = Instant::now();
                 let probe = control.call(Vec::new(), self.probe());
@@ -139,6 +149,15 @@ impl Peer {
                     Ok(Ok(response)) => {
                         self.observed.locked().round_trips.record(asked.elapsed());
                         self.record_probe(&response, run);
+                        if self.supports_coalescing() == Some(Coalescing::All) {
+                            appends.keep_alive();
+                        }
+                        // Check twice, because this process may have been paused.
+                        let is_stalled = appends.window.has_stalled(*last_read.locked());
+                        if std::mem::replace(&mut was_stalled, is_stalled) && is_stalled {
+                            debug!(node = %self.node, "the replication stream to a peer has stalled");
+                            return;
+                        }
                     }
                     // The probe failed because its stream has ended. The `select!` below notices
                     // that and closes the connection.
@@ -150,7 +169,7 @@ impl Peer {
                     Err(_) => {
                         let heard = control.last_heard().max(appends.last_heard());
                         if heard.elapsed() >= missed {
-                            return;
+                            return self.set_status(PeerStatus::Dead);
                         }
                     }
                 }
@@ -161,7 +180,7 @@ impl Peer {
             biased;
             () = control.ended() => debug!(node = %self.node, "the stream for heartbeats and votes to a peer ended"),
             () = appends.ended() => debug!(node = %self.node, "the replication stream to a peer ended"),
-            () = silence => self.set_status(PeerStatus::Dead),
+            () = silence => {}
         }
         self.connection.send_replace(None);
         self.observed.locked().round_trips = RoundTrips::default();

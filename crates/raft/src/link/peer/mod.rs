@@ -5,20 +5,22 @@
 
 mod connecting;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{Probe, RaftResponse, StreamHello};
-use tidelog_types::sync::MutexExt;
+use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, Timestamp};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tracing::{debug, info};
 
+use super::channel::LastRead;
 use super::reachability::Reachability;
 use super::round_trips::{EXTENSION_MAX, RoundTrips};
 use super::session::Session;
@@ -69,12 +71,19 @@ pub(crate) struct Probing {
 /// How long messages from a dead process may keep arriving after its death was detected.
 const DEATH_GRACE: Duration = Duration::from_millis(200);
 
-/// A live connection: its two multiplexed streams, and the channel for snapshots and other calls.
+/// How many reads of records may share the link from one peer. More would delay its other responses.
+const RECORD_READS_MAX: usize = 2;
+
+/// The two live connections to a peer, and their multiplexed streams.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) appends: Arc<Session>,
     pub(crate) control: Arc<Session>,
+    /// The channel of `control`, for small calls.
     pub(crate) channel: Channel,
+    /// The channel of `appends`, for snapshots and reads of the log.
+    pub(crate) bulk: Channel,
+    last_read: LastRead,
 }
 
 /// Another broker, as this node sees it.
@@ -87,6 +96,7 @@ pub(crate) struct Peer {
     address: watch::Sender<Option<String>>,
     observed: Mutex<Observed>,
     sinks: Arc<Sinks>,
+    pub(super) record_reads: Semaphore,
 }
 
 /// The channels and counters through which the connection tasks of all peers report events to the
@@ -102,6 +112,8 @@ pub(super) struct Sinks {
     /// Incremented when a peer's clock jumps or the set of brokers changes.
     pub(super) clock_changes: AtomicU64,
     pub(super) reachability: Arc<Reachability>,
+    /// The peers that last reported less free space than their `free_min`.
+    pub(super) below_free_min: RwLock<BTreeSet<NodeId>>,
     pub(super) hooks: Hooks,
 }
 
@@ -131,7 +143,8 @@ impl Peer {
     pub(super) fn new(hello: StreamHello, node: NodeId, sinks: Arc<Sinks>) -> Arc<Self> {
         let (connection, address, observed) = Default::default();
         let status = watch::Sender::new(PeerStatus::Unknown);
-        Arc::new(Self { hello, node, connection, status, address, observed, sinks })
+        let record_reads = Semaphore::new(RECORD_READS_MAX);
+        Arc::new(Self { hello, node, connection, status, address, observed, sinks, record_reads })
     }
 
     /// The peer's node id.
@@ -288,6 +301,10 @@ impl Peer {
         let Some(ResponseBody::Probe(reply)) = &response.body else { return };
         self.observed.locked().low_on_space = reply.low_on_space;
         self.observed.locked().rejects_records = reply.rejects_records;
+        match reply.below_free_min.unwrap_or(reply.rejects_records) {
+            true => self.sinks.below_free_min.write_locked().insert(self.node),
+            false => self.sinks.below_free_min.write_locked().remove(&self.node),
+        };
         self.observed.locked().clock_in_doubt = reply.clock_in_doubt;
         let before = self.clock();
         let clock = (reply.clock_ms > 0).then(|| (Timestamp(reply.clock_ms), Instant::now()));

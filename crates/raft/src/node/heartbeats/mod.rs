@@ -107,6 +107,7 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
 impl Sender {
     fn send_round(&mut self) {
         self.round = self.round.wrapping_add(1);
+        self.shared.heartbeats.record_round();
         let now = (self.shared.heartbeats.change_count(), self.shared.peers.coalescing_support());
         let has_changed = now != self.seen;
         // A peer that has gone, or a list that is replaced, can end a leader's confirmations. They

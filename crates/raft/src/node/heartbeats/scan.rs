@@ -37,7 +37,10 @@ impl Scan {
     pub(super) fn run(shared: &Shared, support: &Support) -> Self {
         let mut scan = Self::default();
         let mut unlisted = Vec::new();
-        for replica in shared.replicas() {
+        let replicas = shared.replicas();
+        let damaged = shared.damaged_replicas(&replicas).into_iter();
+        scan.lagging.extend(damaged.map(|(group, _)| (group, shared.config.node)));
+        for replica in replicas {
             if let Some(listing) = replica.listing() {
                 scan.add(shared, support, &replica, listing);
             }

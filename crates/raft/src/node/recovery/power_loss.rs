@@ -26,6 +26,7 @@ use crate::node::Node;
 use crate::node::error::Error;
 use crate::store::entry::from_log;
 use crate::store::membership_codec;
+use crate::store::space_budget::Work;
 
 /// The read size when scanning a log for membership entries.
 const SEARCH_BYTES: usize = 1024 * 1024;
@@ -258,7 +259,8 @@ impl Node {
                     .to_owned(),
             ));
         }
-        let copied = match self.append_all(log, first, reading).await {
+        let mut space = self.shared.budget.open(group, Work::Repair);
+        let copied = match self.append_all(log, first, reading, &mut space).await {
             Ok(copied) => copied,
             Err(err) => {
                 // If the log diverged from the other replica's, its files were just discarded, so

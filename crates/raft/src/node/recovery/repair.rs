@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use tidelog_log::{self as log, Damage, DamagedFile, Log, NewEntry, Salvaged, Scrub, Scrubbed};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, NodeId, RaftGroupId};
@@ -23,6 +24,7 @@ use crate::link::read_log::LogStream;
 use crate::link::read_records::copy_snapshot;
 use crate::node::{Node, Shared};
 use crate::store::completion;
+use crate::store::space_budget::{NoSpace, Reservation, Work};
 
 /// The number of log bytes that a repair checks for corruption at a time.
 const SCRUB_BYTES: usize = 1024 * 1024;
@@ -46,6 +48,10 @@ pub enum RepairError {
     /// The disk or a thread failed.
     #[error("{0}")]
     Io(#[from] std::io::Error),
+    /// The copy does not fit on the disk yet.
+    #[error(transparent)]
+    #[doc(hidden)]
+    NoSpace(#[from] NoSpace),
 }
 
 impl From<Status> for RepairError {
@@ -123,14 +129,17 @@ impl Node {
                         .await??
                 }
             };
-            let filled = match with_records {
-                Some(snapshot) => {
-                    // The stream would occupy the leader for as long as the copy takes.
-                    drop(reading);
-                    self.copy_whole(&log, &peer, snapshot, voters).await
-                }
-                None => self.complete(&log, reading, voters).await,
+            let filled = async {
+                let mut space = self.reserve(&log, &reading, voters).await?;
+                let Some(snapshot) = with_records else {
+                    return self.complete(&log, reading, voters, &mut space).await;
+                };
+                let snapshot = SnapshotData { segment_bytes: reading.log_bytes, ..snapshot };
+                // The stream would occupy the leader for as long as the copy takes.
+                drop(reading);
+                self.copy_whole(&log, &peer, snapshot, voters, &mut space).await
             };
+            let filled = filled.await;
             // Close the log, so that it can be reopened safely.
             shared.blocking(move || log.retire()).await?;
             return filled;
@@ -176,6 +185,31 @@ impl Node {
         Ok(saved.await?)
     }
 
+    /// Reserves what `log` lacks of the leader's. If that does not fit, and a majority is complete
+    /// without this replica, deletes the files that were set aside, so that the next attempt may fit.
+    async fn reserve(
+        &self,
+        log: &Arc<Log>,
+        leader: &LogStream,
+        voters: &[NodeId],
+    ) -> Result<Reservation, RepairError> {
+        let group = log.group();
+        let mut space = self.shared.budget.open(group, Work::Repair);
+        let Err(refusal) = space.resize(leader.log_bytes.saturating_sub(log.bytes())) else {
+            return Ok(space);
+        };
+        let ask = |voter: &NodeId| {
+            let peer = self.shared.peers.get(*voter);
+            async move { LogStream::is_complete(&peer, group, LogIndex::ZERO).await }
+        };
+        let answers = join_all(voters.iter().filter(|voter| **voter != self.id()).map(ask)).await;
+        if answers.into_iter().filter(|is_complete| *is_complete).count() * 2 > voters.len() {
+            let log = Arc::clone(log);
+            self.shared.blocking(move || log.remove_set_aside()).await??;
+        }
+        Err(refusal.into())
+    }
+
     /// Replaces the log with the records of the leader's snapshot and the entries after it.
     async fn copy_whole(
         &self,
@@ -183,9 +217,11 @@ impl Node {
         leader: &Peer,
         snapshot: SnapshotData,
         voters: &[NodeId],
+        space: &mut Reservation,
     ) -> Result<RepairStats, RepairError> {
         let copy =
-            copy_snapshot(leader, &*self.shared.env.executor, log, &snapshot, &mut None).await?;
+            copy_snapshot(leader, &*self.shared.env.executor, log, &snapshot, &mut None, space)
+                .await?;
         self.shared.blocking(move || copy.finish(snapshot.checkpoint)?.install()).await??;
         let bytes = log.bytes();
         let reading = LogStream::open(leader, log.group(), log.first_index(), None).await?;
@@ -193,7 +229,7 @@ impl Node {
             return Err(RepairError::NoHelp("the leader has taken a newer snapshot".to_owned()));
         }
         self.follow_vote(log.group(), reading.vote.as_ref()).await?;
-        let entries = self.complete(log, reading, voters).await?;
+        let entries = self.complete(log, reading, voters, space).await?;
         Ok(RepairStats { bytes: entries.bytes + bytes, ..entries })
     }
 
@@ -203,9 +239,11 @@ impl Node {
         log: &Arc<Log>,
         reading: LogStream,
         voters: &[NodeId],
+        space: &mut Reservation,
     ) -> Result<RepairStats, RepairError> {
         let first = if reading.keeps_records { LogIndex::ZERO } else { reading.first };
-        let copied = self.append_all(log, Vec::new(), reading).await?;
+        let copied = self.append_all(log, Vec::new(), reading, space).await?;
+        space.resize(0)?;
         self.forget_before(log, first).await?;
         let mended = self.scrub_and_repair(log, &voters.iter().copied().collect()).await;
         if matches!(&mended, Err(RepairError::GivenUp(_))) {
@@ -228,13 +266,16 @@ impl Node {
         log: &Arc<Log>,
         first: Vec<NewEntry>,
         mut reading: LogStream,
+        space: &mut Reservation,
     ) -> Result<RepairStats, RepairError> {
         let mut copied = RepairStats::default();
         let mut next = Some(first);
         while let Some(entries) = next {
             copied.entries += entries.len() as u64;
-            copied.bytes +=
-                entries.iter().flat_map(|it| &it.body).map(|part| part.len() as u64).sum::<u64>();
+            let bytes =
+                entries.iter().flat_map(|entry| &entry.body).map(|part| part.len() as u64).sum();
+            space.cover(bytes)?;
+            copied.bytes += bytes;
             let (done, flushed) = completion::channel();
             if let Err(err) = log.append(entries, done) {
                 // The local log diverges from the leader's, so its conflicting entries were never
@@ -244,6 +285,7 @@ impl Node {
                 return Err(err.into());
             }
             flushed.await?;
+            space.spend(bytes);
             next = reading.next().await?;
         }
         let end = log.log_tail().next_index();
@@ -287,6 +329,8 @@ impl Node {
             match stepped? {
                 Scrubbed::Clean(_) | Scrubbed::Blanked(_) => {}
                 Scrubbed::Over => return Ok(()),
+                Scrubbed::Damaged(Damage { segment, place: DamagedFile::FirstStart, .. })
+                    if self.shared.restore_checkpoint(log, segment).await => {}
                 Scrubbed::Damaged(Damage { segment, place: DamagedFile::Start, .. }) => {
                     let log = Arc::clone(log);
                     let forget = move || log.remove_checkpoint(segment);

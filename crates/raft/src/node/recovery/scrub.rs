@@ -93,7 +93,7 @@ pub(crate) struct Scrubber {
     /// The receiving end of `quarantines`, until the first caller takes it.
     quarantine_queue: std::sync::Mutex<Option<mpsc::Receiver<QuarantineRequest>>>,
     /// Serializes repairs, because two tasks may find the same corruption.
-    repair_lock: Mutex<()>,
+    pub(super) repair_lock: Mutex<()>,
     /// The corrupt segments that are not repaired yet.
     left: std::sync::Mutex<BTreeMap<(RaftGroupId, LogIndex), Retry>>,
     pub(in crate::node) counters: Counters,
@@ -133,6 +133,11 @@ impl Scrubber {
         let (repair_lock, left, counters) = Default::default();
         let quarantine_queue = std::sync::Mutex::new(Some(requests));
         (Self { suspects, quarantines, quarantine_queue, repair_lock, left, counters }, suspected)
+    }
+
+    /// The corrupt segments whose repair has failed so far.
+    pub(in crate::node) fn unrepaired(&self) -> Vec<(RaftGroupId, LogIndex)> {
+        self.left.locked().keys().copied().collect()
     }
 }
 
@@ -268,6 +273,9 @@ impl Shared {
 
     /// Scrubs a whole log and repairs any corruption.
     async fn scrub_log(&self, log: &Arc<Log>, rate: u64, report: &mut ScrubReport) {
+        if let Some(replica) = self.replica(log.group()) {
+            self.check_prefix(&replica, report).await;
+        }
         let throttle = Throttle::new(rate);
         let mut pass = Scrub::new(Arc::clone(log));
         while let Some((next, scrubbed)) = self.step(log, pass).await {
@@ -391,6 +399,11 @@ impl Shared {
             self.scrubber.counters.found();
         }
         let mended = match place {
+            DamagedFile::Start | DamagedFile::FirstStart
+                if self.restore_checkpoint(log, segment).await =>
+            {
+                Ok(format!("{reason}; restored it from its backup"))
+            }
             DamagedFile::Start => {
                 let log = Arc::clone(log);
                 let forget = move || log.remove_checkpoint(segment);
@@ -450,6 +463,12 @@ impl Shared {
             }
         }
         false
+    }
+
+    pub(super) async fn restore_checkpoint(&self, log: &Arc<Log>, segment: LogIndex) -> bool {
+        let log = Arc::clone(log);
+        // After an error, the repair continues as if there were no backup.
+        matches!(self.blocking(move || log.restore_checkpoint(segment)).await, Ok(Ok(true)))
     }
 
     async fn request_quarantine(&self, group: RaftGroupId, reason: String) {

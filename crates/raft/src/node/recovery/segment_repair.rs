@@ -18,6 +18,7 @@ use crate::link::peer::Peer;
 use crate::link::read_log::LogStream;
 use crate::link::read_records;
 use crate::node::{Kind, Shared};
+use crate::store::space_budget::Work;
 
 /// How long a repair waits for openraft, since other repairs wait with it.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,6 +31,10 @@ impl Shared {
         segment: LogIndex,
         voters: &BTreeSet<NodeId>,
     ) -> Result<PathBuf, RepairError> {
+        // The repair writes the segment again, and keeps a copy of the corrupt file.
+        let damaged = log.segments().into_iter().find(|other| other.first_index == segment);
+        let mut space = self.budget.open(log.group(), Work::Repair);
+        space.resize(damaged.map_or(0, |damaged| damaged.bytes * 2))?;
         let mut problem = None;
         for voter in voters.iter().filter(|voter| **voter != self.config.node) {
             match self.repair_from(log, segment, &self.peers.get(*voter)).await {
@@ -111,19 +116,8 @@ impl Shared {
     async fn release_corrupt(&self, log: &Arc<Log>, segment: LogIndex) -> Result<(), RepairError> {
         let pending =
             || RepairError::NoHelp("the segment must first leave the Raft log".to_owned());
-        // If a leader steps down with a purge pending, openraft runs it only after a newer snapshot.
-        // So each retry requests a later checkpoint, if there is one.
-        let ends = Vec::from_iter(
-            log.segments()
-                .iter()
-                .filter(|next| next.started && next.first_index > segment)
-                .map(|next| next.first_index),
-        );
-        let end = *ends
-            .iter()
-            .find(|end| **end > log.requested_release())
-            .or(ends.last())
-            .ok_or_else(pending)?;
+        let mut later = log.segments().into_iter().filter(|next| next.first_index > segment);
+        let end = later.find(|next| next.started).ok_or_else(pending)?.first_index;
         log.request_release(end);
         let replica = self.groups().get(&log.group()).map(|hosted| hosted.replica.clone());
         let Some(replica) = replica else {
@@ -144,7 +138,7 @@ impl Shared {
 
     /// Fails if the `source` of the records below `end` has not compacted its log far enough. Copying
     /// them could bring back deleted keys whose tombstones this replica has already removed.
-    fn check_source_compacted(
+    pub(super) fn check_source_compacted(
         &self,
         group: RaftGroupId,
         end: Offset,

@@ -46,6 +46,13 @@ pub enum ProposeError {
     /// The leader's disk is nearly full. Nothing was written.
     #[error("the leader's disk is nearly full")]
     StorageFull,
+    /// Too few voters have free disk space for a commit. Nothing was written.
+    #[error("too few replicas have free disk space")]
+    #[doc(hidden)]
+    QuorumFull {
+        /// The followers whose disks are nearly full.
+        nodes: Vec<NodeId>,
+    },
     /// The leader's disk is not responding. Nothing was written.
     #[error("the leader's disk is not responding")]
     DiskHangs,

@@ -1,0 +1,72 @@
+//! Names a node's replicas that are not a complete copy of their Raft group, and the work that waits for
+//! disk space. The coalesced heartbeats tell all other nodes about those replicas.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use tidelog_types::RaftGroupId;
+use tidelog_types::sync::MutexExt;
+use tokio::sync::Notify;
+
+use super::{Node, Shared};
+use crate::replica::Replica;
+use crate::replica::completeness::Completeness;
+
+#[derive(Debug, Default)]
+pub(super) struct Problems {
+    /// The replicas that are quarantined or failed to open, with the reason.
+    closed: Mutex<BTreeMap<RaftGroupId, String>>,
+    /// Wakes the task that restores missing records.
+    pub(super) found_incomplete: Notify,
+}
+
+impl Node {
+    /// One line for each problem of this node's replicas.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn storage_problems(&self) -> Vec<(RaftGroupId, String)> {
+        let mut problems = self.shared.damaged_replicas(&self.shared.replicas());
+        let waiting = self.shared.budget.waiting().into_iter();
+        problems.extend(waiting.map(|(group, refusal)| (group, refusal.to_string())));
+        problems
+    }
+}
+
+impl Shared {
+    /// Records why a replica is not open, or with `None` that it is open or deleted.
+    pub(super) fn set_closed(&self, group: RaftGroupId, reason: Option<String>) {
+        let mut closed = self.problems.closed.locked();
+        match reason {
+            Some(reason) => closed.insert(group, reason),
+            None => closed.remove(&group),
+        };
+    }
+
+    /// The closed replicas, and those among the `open` ones that have failed or lack records.
+    pub(super) fn damaged_replicas(&self, open: &[Arc<Replica>]) -> Vec<(RaftGroupId, String)> {
+        let closed = self.problems.closed.locked().clone().into_iter();
+        let mut damaged = Vec::from_iter(closed.map(|(group, why)| (group, out_of_service(&why))));
+        damaged.extend(
+            open.iter().filter_map(|replica| Some((replica.group, self.damage_of(replica)?))),
+        );
+        damaged.extend(self.scrubber.unrepaired().into_iter().map(|(group, segment)| {
+            (group, format!("segment {segment} is corrupt, and could not be repaired yet"))
+        }));
+        damaged
+    }
+
+    fn damage_of(&self, replica: &Replica) -> Option<String> {
+        if let Some(failure) = replica.failure() {
+            return Some(out_of_service(&failure));
+        }
+        let Completeness::Missing(offsets) = replica.completeness() else { return None };
+        self.problems.found_incomplete.notify_one();
+        let why =
+            replica.loss.locked().clone().unwrap_or_else(|| "they are being copied".to_owned());
+        Some(format!("{offsets}; {why}"))
+    }
+}
+
+fn out_of_service(reason: &str) -> String {
+    format!("the replica is out of service: {reason}")
+}
