@@ -154,17 +154,24 @@ async fn the_compacted_topics_of_every_release_are_merged_once_the_upgrade_is_fi
 #[test]
 fn the_formats_of_every_release_have_a_sample() {
     let releases = [
-        ("09ebec9", "3", "metadata snapshot\t4\ngroup snapshot\t1\n"),
-        ("feaf9230", "10", "metadata snapshot\t9\npartition snapshot\t4\ngroup snapshot\t3\n"),
+        ("09ebec9", "3", 1, "metadata snapshot\t4\ngroup snapshot\t1\n"),
+        ("feaf9230", "10", 1, "metadata snapshot\t9\npartition snapshot\t4\ngroup snapshot\t3\n"),
         (
             "a046c4bb",
             "14",
+            1,
             "metadata snapshot\t13\npartition snapshot\t8\ngroup snapshot\t4\narchive\t1\n",
         ),
+        (
+            "bb893e2c",
+            "18",
+            2,
+            "metadata snapshot\t16\npartition snapshot\t8\ngroup snapshot\t4\narchive\t2\n",
+        ),
     ];
-    for (release, folder, snapshots) in releases {
+    for (release, folder, segment, snapshots) in releases {
         let formats = fs::read_to_string(home().join(folder).join("formats.txt")).unwrap();
-        let expected = format!("segment\t1\nstart point\t1\nvotes\t1\n{snapshots}");
+        let expected = format!("segment\t{segment}\nstart point\t1\nvotes\t1\n{snapshots}");
         assert!(formats.starts_with(&expected), "{release}: {formats}");
     }
 }
