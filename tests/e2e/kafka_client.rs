@@ -24,9 +24,17 @@ impl KafkaClient {
 
     /// Sends `request` in `version` and waits for the response.
     pub(crate) fn call<C: Call>(&mut self, version: i16, request: &C) -> C::Response {
+        self.send(version, request);
+        self.receive::<C>(version)
+    }
+
+    pub(crate) fn send<C: Call>(&mut self, version: i16, request: &C) {
         self.correlation_id += 1;
         let frame = encode_request(self.correlation_id, version, "e2e", request);
         io::copy(&mut frame.reader(), &mut self.stream).unwrap();
+    }
+
+    pub(crate) fn receive<C: Call>(&mut self, version: i16) -> C::Response {
         let mut size = [0; 4];
         self.stream.read_exact(&mut size).unwrap();
         let mut frame = vec![0; u32::from_be_bytes(size) as usize];

@@ -105,6 +105,17 @@ async fn a_replica_that_was_down_for_long_copies_the_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_merges_the_segments_whose_purge_it_postponed() {
+    let mut cluster = merged_cluster().await;
+    cluster.kill(node(3)).await;
+    write(&cluster, 150..260).await;
+    let leader = cluster.leader().await.broker.0;
+    merged(&cluster, &[3 - leader], 220).await;
+    cluster.transfer_to(node(3 - leader)).await;
+    merged(&cluster, &[leader], 220).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_corrupt_merged_segment_is_repaired_online() {
     let mut cluster = merged_cluster().await;
     // A further merge could replace the corrupt file before the scrub finds it.

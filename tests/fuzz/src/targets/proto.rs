@@ -138,7 +138,7 @@ messages! {
     ConfigureQueueResponse, ExchangeDefinition, ExchangeBinding, BindingHeader,
     ListExchangesRequest, ListExchangesResponse, CreateExchangeRequest, CreateExchangeResponse,
     DeleteExchangeRequest, DeleteExchangeResponse, ChangeBindingRequest, ChangeBindingResponse,
-    ActivityOfQueue,
+    ActivityOfQueue, LogStart,
 }
 
 /// The first two input bytes select the message type, and the rest is the message. The low byte is

@@ -33,7 +33,7 @@ pub(crate) struct ListArgs {
     /// List only these topics
     #[arg(value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,
-    /// List only partitions with an unavailable replica
+    /// List only partitions with a replica that is unavailable or behind
     #[arg(long)]
     pub(crate) under_replicated: bool,
     /// List only partitions without a leader

@@ -15,7 +15,7 @@ use super::liar::{Skipped, SkippingDisk};
 use super::{brief, plans};
 use crate::compaction::read_from;
 use crate::merging::{compact_and_release, copy, random_log, shrink};
-use crate::support::{Node, compact, data, dir, path};
+use crate::support::{Node, compact, data, dir, path, put_checkpoints};
 
 /// The end of a log, and the values that a consumer's table would have. Records without a key are listed
 /// by their offsets.
@@ -118,6 +118,7 @@ fn every_crash_state_of_a_repair_of_the_first_segment_recovers() {
     for is_merged in [false, true] {
         let [sim, peer] = [(); 2].map(|()| SimDisk::new());
         let [log, whole] = [&sim, &peer].map(|disk| random_log(&Node::start(disk), 7, 40));
+        put_checkpoints(&log);
         if is_merged {
             shrink(&log);
         }
