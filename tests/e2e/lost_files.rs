@@ -146,6 +146,32 @@ async fn an_only_replica_keeps_its_records_without_any_checkpoint() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_an_older_votes_file_does_not_know_can_be_moved_away_and_back() {
+    let mut stage = Stage::with(3, |setup| setup.settings = SETTINGS.parse().unwrap()).await;
+    stage.start_all().await;
+    let votes = stage.cluster.broker(1).data_dir().join("votes.log");
+    stage.cluster.broker_mut(1).stop(WAIT_MAX).await.unwrap();
+    let older = fs::read(&votes).unwrap();
+    stage.start_all().await;
+    fill(&stage, "newer", Layout::Plain).await;
+    stage.join().await;
+    stage.cluster.broker_mut(1).stop(WAIT_MAX).await.unwrap();
+    fs::write(&votes, older).unwrap();
+    stage.cluster.broker_mut(1).start().unwrap();
+    until("health says what to do", async || {
+        strings(&health(&stage)["warnings"]).iter().any(|line| line.contains("move the partition"))
+    })
+    .await;
+
+    for brokers in ["2,3,4", "1,2,3"] {
+        ask(&stage, &format!("partition move newer/0:{brokers} --wait 60s")).succeeded();
+    }
+    let lead = "partition transfer-leader newer/0 --to 1";
+    until("broker 1 leads", async || ask(&stage, lead).code == 0).await;
+    assert_eq!(read(&stage, "newer"), expected(Layout::Plain));
+}
+
 /// Creates and fills a topic, and returns its directory on broker 1.
 async fn fill(stage: &Stage, topic: &str, layout: Layout) -> PathBuf {
     let mut create = format!("topic create {topic} -c segment.bytes=16384");

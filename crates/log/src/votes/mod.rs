@@ -151,6 +151,8 @@ impl VotesLog {
     /// here, it must catch up to that index before it takes part in an election.
     pub fn give_up(&self, group: RaftGroupId, owed: LogIndex, done: Done) {
         self.change(done, |state| {
+            // A file that was rolled back may not know the replica, which must still be deletable.
+            state.groups.entry(group).or_default();
             state.update(group, |record| {
                 (record.deleted, record.owed) = (true, record.owed.max(owed));
             })

@@ -17,6 +17,7 @@ pub(crate) mod error;
 mod failover;
 mod heartbeats;
 mod log_creator;
+mod log_opening;
 mod maintenance;
 mod pace;
 mod problems;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use futures_util::future::{BoxFuture, FutureExt};
 use openraft::Raft;
-use tidelog_log::{self as log, Log, NewEntry, NewLog};
+use tidelog_log::{self as log, Log};
 use tidelog_remote::RemoteLog;
 use tidelog_state::group;
 use tidelog_types::opaque::Opaque;
@@ -20,7 +20,6 @@ use tracing::{error, warn};
 use super::bootstrap::{self, Bootstrap};
 use super::error::Error;
 use super::recovery::repair::RepairGuard;
-use super::recovery::scrub;
 use super::{Hosted, Kind, Node};
 use crate::config::{TypeConfig, raft_settings};
 use crate::coordinator::Coordinator;
@@ -422,93 +421,4 @@ impl Node {
             self.shared.set_closed(group, reason);
         }))
     }
-
-    /// Opens the Raft group's log. If this node has never stored the log, creates it with the entry
-    /// `first`. A replica with missing files is quarantined. If its vote record is missing, it cannot be
-    /// repaired, because it may have forgotten a vote.
-    ///
-    /// Also returns whether the log's end still needs checking. That is the case if an incomplete
-    /// write was discarded there, until the other replicas confirm that no committed entry was
-    /// lost.
-    async fn open_log(
-        &self,
-        group: RaftGroupId,
-        config: log::Config,
-        first: Option<NewEntry>,
-    ) -> Result<(Arc<Log>, bool), Error> {
-        let (env, shared) = (self.log_env(), &self.shared);
-        let opened = if self.holds(group) {
-            let open =
-                move || (Log::open(env.clone(), group, config), Log::has_torn_marker(&env, group));
-            let (opened, has_marker) = shared.blocking(open).await?;
-            opened.map(|opened| {
-                // A marker file records that an incomplete write was discarded in an earlier run.
-                // If we cannot tell whether the file exists, assume that it does. That is safe,
-                // because it only restricts this replica's votes.
-                let is_torn = opened.torn_bytes > 0 || has_marker.unwrap_or(true);
-                (report_recovery(opened, &shared.scrubber.counters), is_torn)
-            })
-        } else {
-            let build = move || NewLog::build(env, group, config, first);
-            shared.log_creator.create(&*shared.env.executor, build).await?.map(|log| (log, false))
-        };
-        let quarantined = |err: &log::OpenError, is_repairable| {
-            Err(Error::Quarantined { group, reason: err.to_string(), is_repairable })
-        };
-        match opened {
-            Ok(opened) => Ok(opened),
-            Err(err @ (log::OpenError::Corrupt { .. } | log::OpenError::Missing { .. })) => {
-                Err(self.count_corruption(group, err.to_string()))
-            }
-            // The corruption was already counted when it was found and the log was marked as
-            // corrupt.
-            Err(err @ log::OpenError::Unfinished { .. }) => quarantined(&err, true),
-            Err(err @ log::OpenError::Exists { .. }) => quarantined(&err, false),
-            // The caller should retry.
-            Err(full @ log::OpenError::Full { .. }) => {
-                Err(io::Error::new(io::ErrorKind::StorageFull, full).into())
-            }
-            Err(source) => Err(Error::Log { what: group.to_string(), source }),
-        }
-    }
-
-    /// Raises a vote that is older than the log's last entry, which means that `votes.log` was rolled
-    /// back. That entry's term had a leader, so this replica must not vote in it again.
-    async fn cover_log_with_vote(&self, log: &Log) -> io::Result<()> {
-        let (group, term) = (log.group(), log.last().unwrap_or_default().term);
-        let saved = self.shared.votes.get(group).and_then(|record| record.vote);
-        if saved.map_or(Term(0), |vote| vote.term) >= term {
-            return Ok(());
-        }
-        error!(%group, %term, ?saved, "the saved vote is older than the log: votes.log has been rolled back");
-        let (done, written) = completion::channel();
-        let vote = log::Vote { term, node: Some(self.id()), committed: false };
-        self.shared.votes.save_vote(group, vote, done);
-        written.await?;
-        self.shared.scrubber.counters.found();
-        self.shared.scrubber.counters.repaired();
-        Ok(())
-    }
-
-    /// Counts a corruption that prevents a replica from opening, and returns the error that
-    /// quarantines the replica. The repair is often so quick that monitoring never sees the replica
-    /// offline, and notices the corruption only through this counter.
-    fn count_corruption(&self, group: RaftGroupId, reason: String) -> Error {
-        self.shared.scrubber.counters.found();
-        Error::Quarantined { group, reason, is_repairable: true }
-    }
-}
-
-/// Logs and counts any repairs that were made while a log was being opened, and returns the log.
-fn report_recovery(opened: log::Opened, counters: &scrub::Counters) -> Arc<Log> {
-    let group = opened.log.group();
-    if opened.torn_bytes > 0 {
-        warn!(%group, bytes = opened.torn_bytes, "discarded an incomplete write at the end of the log; checking with the other replicas that no committed entry was lost");
-    }
-    for segment in opened.damaged_starts {
-        error!(%group, %segment, "discarded a corrupt snapshot file; the log entries are unaffected");
-        counters.found();
-        counters.repaired();
-    }
-    opened.log
 }

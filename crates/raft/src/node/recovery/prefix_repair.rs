@@ -1,6 +1,6 @@
 //! Restores the oldest records of a replica that has lost its first segments, from any other voter.
 //!
-//! The replica keeps voting meanwhile, because the end of its log is intact. If it stepped out, two
+//! The replica keeps voting meanwhile, because the end of its log is intact. With a quarantine, two
 //! replicas with the same loss would stop the partition, although the third could repair both.
 
 use std::sync::Arc;
