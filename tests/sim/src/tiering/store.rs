@@ -35,8 +35,8 @@ struct State {
     dice: Dice,
     /// When each fault lasts, and its broker if it does not affect all.
     faults: Vec<(Range<Duration>, Option<u32>, Fault)>,
-    /// The uploads that have failed for their callers, and when they arrive.
-    late: Vec<(Duration, String, Vec<Bytes>)>,
+    /// The uploads that have failed for their callers, and when and where they arrive.
+    late: Vec<(Duration, Arc<MemoryStore>, String, Vec<Bytes>)>,
     /// The broker that gets another store when it starts, and that store.
     stray: Option<(u32, Arc<MemoryStore>)>,
     /// The end of the folder names whose listings wrongly come back empty.
@@ -129,8 +129,8 @@ impl SimStore {
     /// The fault of the next request, and its latency in each direction.
     fn draw(&self) -> (Option<Fault>, [Duration; 2]) {
         let State { dice, faults, late, .. } = &mut *self.state.locked();
-        for (_, name, parts) in late.extract_if(.., |(time, ..)| *time <= now()) {
-            drop(self.objects.put(name, parts));
+        for (_, objects, name, parts) in late.extract_if(.., |(time, ..)| *time <= now()) {
+            drop(objects.put(name, parts));
         }
         let current = faults.iter().find(|(time, broker, _)| {
             time.contains(&now()) && broker.is_none_or(|broker| broker == self.broker)
@@ -196,7 +196,7 @@ impl Store for SimStore {
                 Some(Fault::Full) => {}
                 Some(Fault::LateUpload) => {
                     let State { dice, late, .. } = &mut *self.state.locked();
-                    late.push((now() + dice.ms(0..5_000), name, parts));
+                    late.push((now() + dice.ms(0..5_000), Arc::clone(&self.objects), name, parts));
                 }
                 _ => return self.objects.put(name, parts).await,
             }
