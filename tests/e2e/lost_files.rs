@@ -172,6 +172,41 @@ async fn a_replica_that_an_older_votes_file_does_not_know_can_be_moved_away_and_
     assert_eq!(read(&stage, "newer"), expected(Layout::Plain));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_files_of_a_damaged_majority_can_be_restored_or_copied() {
+    let mut stage = Stage::with(3, |setup| setup.settings = SETTINGS.parse().unwrap()).await;
+    stage.start_all().await;
+    let name = fill(&stage, "majority", Layout::Plain).await.file_name().unwrap().to_owned();
+    let dirs = [1, 2, 3].map(|id| stage.cluster.broker(id).data_dir().join(&name));
+    for is_copied in [false, true] {
+        until("it is healthy", async || ask(&stage, "cluster health").code == 0).await;
+        stage.cluster.stop_all(WAIT_MAX).await.unwrap();
+        let lost = [&dirs[0], &dirs[1]].map(|dir| files(dir, ".log").remove(1));
+        let contents = lost.each_ref().map(|file| fs::read(file).unwrap());
+        lost.iter().for_each(|file| remove(file));
+        (1..=3).for_each(|id| stage.cluster.broker_mut(id).start().unwrap());
+        until("health refers to the runbook", async || {
+            let report = ask(&stage, "cluster health").stdout;
+            report.lines().filter(|line| line.contains("runbook")).count() == 2
+        })
+        .await;
+
+        stage.cluster.stop_all(WAIT_MAX).await.unwrap();
+        for ((dir, file), bytes) in dirs.iter().zip(&lost).zip(contents) {
+            if is_copied {
+                files(dir, "").iter().for_each(|file| remove(file));
+                for file in files(&dirs[2], "") {
+                    fs::copy(&file, dir.join(file.file_name().unwrap())).unwrap();
+                }
+            } else {
+                fs::write(file, bytes).unwrap();
+            }
+        }
+        stage.start_all().await;
+        assert_eq!(read(&stage, "majority"), expected(Layout::Plain));
+    }
+}
+
 /// Creates and fills a topic, and returns its directory on broker 1.
 async fn fill(stage: &Stage, topic: &str, layout: Layout) -> PathBuf {
     let mut create = format!("topic create {topic} -c segment.bytes=16384");

@@ -8,16 +8,33 @@ use tidelog_types::RaftGroupId;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Notify;
 
+use super::recovery::repair::RepairError;
 use super::{Node, Shared};
 use crate::replica::Replica;
 use crate::replica::completeness::Completeness;
 
+const RUNBOOK: &str = "see \"A disk is corrupt\" in docs/runbook.md";
+
 #[derive(Debug, Default)]
 pub(super) struct Problems {
-    /// The replicas that are quarantined or failed to open, with the reason.
-    closed: Mutex<BTreeMap<RaftGroupId, String>>,
+    closed: Mutex<BTreeMap<RaftGroupId, Closed>>,
     /// Wakes the task that restores missing records.
     pub(super) found_incomplete: Notify,
+}
+
+/// A replica that is quarantined or failed to open.
+#[derive(Debug)]
+struct Closed {
+    reason: String,
+    repair_error: Option<String>,
+}
+
+impl Closed {
+    fn describe(&self) -> String {
+        let line = out_of_service(&self.reason);
+        let Some(err) = &self.repair_error else { return line };
+        format!("{line}; {err}; {RUNBOOK}")
+    }
 }
 
 impl Node {
@@ -37,20 +54,28 @@ impl Shared {
     pub(super) fn set_closed(&self, group: RaftGroupId, reason: Option<String>) {
         let mut closed = self.problems.closed.locked();
         match reason {
-            Some(reason) => closed.insert(group, reason),
+            Some(reason) => closed.insert(group, Closed { reason, repair_error: None }),
             None => closed.remove(&group),
         };
     }
 
+    /// Records how the latest repair of a closed replica ended. The budget reports a lack of space.
+    pub(super) fn record_repair(&self, group: RaftGroupId, err: Option<&RepairError>) {
+        if let Some(closed) = self.problems.closed.locked().get_mut(&group) {
+            let err = err.filter(|err| !matches!(err, RepairError::NoSpace(_)));
+            closed.repair_error = err.map(ToString::to_string);
+        }
+    }
+
     /// The closed replicas, and those among the `open` ones that have failed or lack records.
     pub(super) fn damaged_replicas(&self, open: &[Arc<Replica>]) -> Vec<(RaftGroupId, String)> {
-        let closed = self.problems.closed.locked().clone().into_iter();
-        let mut damaged = Vec::from_iter(closed.map(|(group, why)| (group, out_of_service(&why))));
+        let describe = |(group, closed): (&RaftGroupId, &Closed)| (*group, closed.describe());
+        let mut damaged = Vec::from_iter(self.problems.closed.locked().iter().map(describe));
         damaged.extend(
             open.iter().filter_map(|replica| Some((replica.group, self.damage_of(replica)?))),
         );
         damaged.extend(self.scrubber.unrepaired().into_iter().map(|(group, segment)| {
-            (group, format!("segment {segment} is corrupt, and could not be repaired yet"))
+            (group, format!("segment {segment} is corrupt or missing, and could not be repaired yet; {RUNBOOK}"))
         }));
         damaged
     }

@@ -40,7 +40,7 @@ pub(crate) enum Work {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{work} waits for disk space: it needs {needed} bytes, and {available} are available above storage.free_min"
+    "{work} waits for disk space: it needs {needed} bytes, and {available} are available above storage.free_min; free some space, or move the partition elsewhere"
 )]
 pub struct NoSpace {
     work: Work,

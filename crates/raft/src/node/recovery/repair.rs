@@ -85,6 +85,16 @@ impl Node {
         group: RaftGroupId,
         voters: &[NodeId],
     ) -> Result<RepairStats, RepairError> {
+        let repaired = self.repair_from_leader(group, voters).await;
+        self.shared.record_repair(group, repaired.as_ref().err());
+        repaired
+    }
+
+    async fn repair_from_leader(
+        &self,
+        group: RaftGroupId,
+        voters: &[NodeId],
+    ) -> Result<RepairStats, RepairError> {
         let shared = &self.shared;
         let _guard = RepairGuard::take(shared, group)?;
         if let Some(hooks) = shared.peers.hooks() {
@@ -99,52 +109,64 @@ impl Node {
             // error that quarantined it may be temporary.
             return Err(RepairError::NoHelp("the Raft group has no other voter".to_owned()));
         }
+        // Without a leader, leave the files untouched too, so that an operator can restore them.
+        let peer = self.find_leader(group, voters).await?;
         let (env, config) = (self.log_env(), self.commands_log_config());
         let salvaged = shared.blocking(move || Log::salvage(&env, group, &config)).await??;
-        let mut problem = String::new();
+        let from = match &salvaged {
+            Salvaged::Prefix(log) => log.log_tail().next_index(),
+            Salvaged::Nothing => LogIndex::ZERO,
+        };
+        let reading = LogStream::open(&peer, group, from, None).await;
+        let mut reading =
+            reading.map_err(|status| RepairError::NoHelp(status.message().to_owned()))?;
+        self.follow_vote(group, reading.vote.as_ref()).await?;
+        let with_records = reading.start.take_if(|start| !start.segments.is_empty());
+        let log = match (reading.start.take(), salvaged) {
+            (None, Salvaged::Prefix(log)) => log,
+            // If the leader sent a snapshot, it has deleted the entries before it. We don't need
+            // those entries either, so start from the snapshot.
+            (start, _) => {
+                let (env, config) = (self.log_env(), self.commands_log_config());
+                let start = start.map(|start| start.checkpoint);
+                shared
+                    .blocking(move || Log::begin_again(&env, group, &config, start.as_ref()))
+                    .await??
+            }
+        };
+        let filled = async {
+            let mut space = self.reserve(&log, &reading, voters).await?;
+            let Some(snapshot) = with_records else {
+                return self.complete(&log, reading, voters, &mut space).await;
+            };
+            let snapshot = SnapshotData { segment_bytes: reading.log_bytes, ..snapshot };
+            // The stream would occupy the leader for as long as the copy takes.
+            drop(reading);
+            self.copy_whole(&log, &peer, snapshot, voters, &mut space).await
+        };
+        let filled = filled.await;
+        // Close the log, so that it can be reopened safely.
+        shared.blocking(move || log.retire()).await?;
+        filled
+    }
+
+    /// Returns the voter that a quorum confirms as the leader.
+    async fn find_leader(
+        &self,
+        group: RaftGroupId,
+        voters: &[NodeId],
+    ) -> Result<Arc<Peer>, RepairError> {
+        let mut responses = Vec::new();
         for voter in voters.iter().filter(|voter| **voter != self.id()) {
-            let from = match &salvaged {
-                Salvaged::Prefix(log) => log.log_tail().next_index(),
-                Salvaged::Nothing => LogIndex::ZERO,
-            };
-            let peer = shared.peers.get(*voter);
-            let mut reading = match LogStream::open(&peer, group, from, None).await {
-                Ok(reading) => reading,
+            let peer = self.shared.peers.get(*voter);
+            match LogStream::open(&peer, group, LogIndex(u64::MAX), None).await {
+                Ok(mut empty) => return Ok(empty.next().await.map(|_| peer)?),
                 Err(status) => {
-                    problem = format!("{voter}: {}", status.message());
-                    continue;
+                    responses.push(format!("broker {}: {}", voter.broker, status.message()))
                 }
-            };
-            self.follow_vote(group, reading.vote.as_ref()).await?;
-            let with_records = reading.start.take_if(|start| !start.segments.is_empty());
-            let log = match (reading.start.take(), salvaged) {
-                (None, Salvaged::Prefix(log)) => log,
-                // If the leader sent a snapshot, it has deleted the entries before it. We don't need
-                // those entries either, so start from the snapshot.
-                (start, _) => {
-                    let (env, config) = (self.log_env(), self.commands_log_config());
-                    let start = start.map(|start| start.checkpoint);
-                    shared
-                        .blocking(move || Log::begin_again(&env, group, &config, start.as_ref()))
-                        .await??
-                }
-            };
-            let filled = async {
-                let mut space = self.reserve(&log, &reading, voters).await?;
-                let Some(snapshot) = with_records else {
-                    return self.complete(&log, reading, voters, &mut space).await;
-                };
-                let snapshot = SnapshotData { segment_bytes: reading.log_bytes, ..snapshot };
-                // The stream would occupy the leader for as long as the copy takes.
-                drop(reading);
-                self.copy_whole(&log, &peer, snapshot, voters, &mut space).await
-            };
-            let filled = filled.await;
-            // Close the log, so that it can be reopened safely.
-            shared.blocking(move || log.retire()).await?;
-            return filled;
+            }
         }
-        Err(RepairError::NoHelp(problem))
+        Err(RepairError::NoHelp(format!("found no leader ({})", responses.join("; "))))
     }
 
     /// Connects to the nodes that have connected to this node but are not in its broker registry.
