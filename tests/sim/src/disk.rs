@@ -35,6 +35,8 @@ pub(crate) struct TracedDisk {
     flipped: Arc<Mutex<Vec<(PathBuf, u64)>>>,
     /// The size of a small disk, which stays after another program has filled and freed it.
     capacity: Arc<AtomicU64>,
+    /// The free bytes to which each sample resets the disk, or 0.
+    pinned: Arc<AtomicU64>,
     /// For how long the disk has been below `storage.free_min`.
     low_for: Arc<Mutex<Duration>>,
     trace: Trace,
@@ -54,9 +56,22 @@ impl TracedDisk {
         let power = Arc::new(Mutex::new(Power::On));
         let (node, disk, lost) = (node.into(), SimDisk::new(), Arc::default());
         let (boots, failed, was_full) = (Arc::default(), Arc::default(), Arc::default());
-        let (flipped, low_for) = Default::default();
+        let (flipped, pinned, low_for) = Default::default();
         let capacity = Arc::new(AtomicU64::new(u64::MAX));
-        Self { node, disk, power, boots, failed, was_full, lost, flipped, capacity, low_for, trace }
+        Self {
+            node,
+            disk,
+            power,
+            boots,
+            failed,
+            was_full,
+            lost,
+            flipped,
+            capacity,
+            pinned,
+            low_for,
+            trace,
+        }
     }
 
     /// Returns a copy of the data that would survive a power failure now.
@@ -162,11 +177,21 @@ impl TracedDisk {
     pub(crate) fn resize(&self, free: Option<u64>) {
         let capacity = free.map_or(u64::MAX, |free| self.used() + free);
         self.capacity.store(capacity, Ordering::Relaxed);
+        self.pinned.store(0, Ordering::Relaxed);
         self.disk.limit(capacity);
+    }
+
+    /// Keeps `free` bytes free until the next [`TracedDisk::resize`].
+    pub(crate) fn pin_free_space(&self, free: u64) {
+        self.resize(Some(free));
+        self.pinned.store(free, Ordering::Relaxed);
     }
 
     /// Samples the free space. `elapsed` is the time since the last sample.
     pub(crate) fn compare_free_space(&self, free_min: u64, elapsed: Duration) {
+        if let free @ 1.. = self.pinned.load(Ordering::Relaxed) {
+            self.pin_free_space(free);
+        }
         let is_low = self.disk.free_bytes(Path::new("/")).is_ok_and(|free| free < free_min);
         let mut low_for = self.low_for();
         *low_for = if is_low { *low_for + elapsed } else { Duration::ZERO };

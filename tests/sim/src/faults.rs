@@ -74,6 +74,8 @@ pub(crate) enum Kind {
     LostFile,
     /// The disk has so little room that the workload and its copies can fill it.
     SmallDisk,
+    /// Another program keeps the free space just below `storage.free_min`, whatever the broker deletes.
+    LowDisk,
     /// The broker receives from the other brokers at a low rate.
     SlowLink,
 }
@@ -129,7 +131,8 @@ impl Kind {
 
     /// Whether the fault may make the process exit, immediately or at its next start.
     fn hurts_disk(self) -> bool {
-        matches!(self, Self::DiskErrors | Self::FullDisk | Self::SmallDisk) || self.is_lasting()
+        matches!(self, Self::DiskErrors | Self::FullDisk | Self::SmallDisk | Self::LowDisk)
+            || self.is_lasting()
     }
 
     /// Whether the fault targets a single broker.
@@ -447,6 +450,7 @@ fn begin(
             let reserve = free_min(fault.broker);
             machine.disk.resize(Some(dice.within(reserve / 2..reserve + (200 << 10))));
         }
+        Kind::LowDisk => machine.disk.pin_free_space(free_min(fault.broker) * 3 / 4),
         Kind::SlowLink => {
             machine.network.bandwidth.limit(Some(dice.pick(&[20_000, 50_000, 200_000])));
         }
@@ -496,7 +500,7 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
                 machine.restart(sim);
             }
         }
-        Kind::SmallDisk => {
+        Kind::SmallDisk | Kind::LowDisk => {
             machine.disk.resize(None);
             if machine.has_given_up() {
                 machine.restart(sim);

@@ -202,6 +202,21 @@ impl Plan {
         if Dice::new(self.seed, "replaced view").percent(20) {
             self.add_replacement();
         }
+        if self.moves {
+            self.add_moves_to_low_disks();
+        }
+    }
+
+    /// Moves replicas with merged segments while two brokers are below their `storage.free_min`.
+    fn add_moves_to_low_disks(&mut self) {
+        let mut dice = Dice::new(self.seed, "moves to low disks");
+        let at = FAULTS_FROM + (self.heal - FAULTS_FROM) / 2;
+        self.faults.retain(|fault| fault.kind != Kind::SmallDisk);
+        for (kind, broker) in [(Kind::LowDisk, 2), (Kind::LowDisk, 4), (Kind::Moves, 1)] {
+            let fault = self.fault(at, &[kind], &mut dice);
+            self.faults.push(Fault { broker, aim: None, lasts: self.heal - at, ..fault });
+        }
+        self.faults.sort_by_key(|fault| fault.at);
     }
 
     /// Whether the topic of the transactions is compacted.

@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::{self, REPLICAS, Storms};
 use crate::dice::Dice;
 use crate::disk::TracedDisk;
+use crate::faults::Kind;
 use crate::grouping::MEMBERS;
 use crate::history::{Ack, History, Place, Shared};
 use crate::network::HostNetwork;
@@ -27,6 +28,7 @@ use crate::surroundings;
 use crate::tiering::{self, SimStore};
 use crate::torn_tail_wait::Needs;
 use crate::trace::Trace;
+use crate::viewing::VIEW;
 
 /// The main topic.
 pub(crate) const TOPIC: &str = "orders";
@@ -260,8 +262,13 @@ impl Stage {
             let at = dice.within(0..brokers.len() as u64) as usize;
             replicas.push(brokers.swap_remove(at));
         }
-        let said = format!("move of {partition} to {replicas:?}");
-        let partition = TopicPartition { topic: TOPIC.parse().expect("a name"), partition };
+        // Only the move of a compacted topic copies a snapshot's records.
+        let has_low_disks = self.plan.faults.iter().any(|fault| fault.kind == Kind::LowDisk);
+        let moves_view = has_low_disks && dice.percent(50);
+        let (topic, partition) =
+            if moves_view { (VIEW, PartitionId(0)) } else { (TOPIC, partition) };
+        let said = format!("move of {topic}/{partition} to {replicas:?}");
+        let partition = TopicPartition { topic: topic.parse().expect("a name"), partition };
         let moves = [PartitionMove { partition, replicas }];
         let moved = timeout(OPERATOR_PATIENCE, client.admin().move_partitions(moves)).await;
         if matches!(&moved, Ok(Ok(count)) if *count > 0) {
