@@ -191,6 +191,9 @@ impl Stage {
             self.wait_until_well(Needs::Everything).await;
             self.drains_end(&admin).await;
             self.replicas_settle(&admin).await;
+            if self.plan.wipes() {
+                self.redirect_other_topics(&admin).await;
+            }
         }
         let members = if self.plan.groups { MEMBERS } else { 0 };
         while self.done.load(Ordering::Relaxed) < self.plan.producers + members {
@@ -349,6 +352,18 @@ impl Stage {
         if !moves.is_empty() {
             let told = timeout(OPERATOR_PATIENCE, admin.move_partitions(moves)).await;
             self.trace.line(format_args!("operator turns round: {told:?}"));
+        }
+    }
+
+    /// Drains and rebalances also move the other topics, whose moves can be stuck in the same way.
+    async fn redirect_other_topics(&self, admin: &Admin) {
+        let Ok(Ok(topics)) = timeout(OPERATOR_PATIENCE, admin.list_topics()).await else { return };
+        for topic in topics.iter().filter(|topic| topic.name.as_str() != TOPIC) {
+            if let Ok(Ok(topic)) =
+                timeout(OPERATOR_PATIENCE, admin.describe_topic(&topic.name)).await
+            {
+                self.turn_round(admin, &topic).await;
+            }
         }
     }
 
