@@ -44,6 +44,10 @@ const FAILOVER_MAX: Duration = Duration::from_secs(15);
 /// run at once. If it is too long, a failed election is retried late.
 const WINNER_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The longest wait for a winner. A vote that waited for a full or hung disk says nothing about how slow
+/// the candidate is, and this replica rejects pre-votes meanwhile.
+const WINNER_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+
 /// A leader that is silent for this long counts as lost, even if its node is alive. This covers a
 /// leader that has stopped leading, and a leader that this replica has not heard from since the
 /// replica was opened. A healthy leader sends a heartbeat every 500 ms by default.
@@ -96,7 +100,7 @@ impl Voting {
     pub(super) fn cast(self) {
         // If saving our vote was slow, give the candidate more time to announce that it won. It
         // must first write to its own disk twice: its vote for itself, and then its victory.
-        let wait_max = WINNER_TIMEOUT.max(self.began.elapsed() * 3);
+        let wait_max = (self.began.elapsed() * 3).clamp(WINNER_TIMEOUT, WINNER_TIMEOUT_MAX);
         let now = Instant::now();
         self.failover.election.locked().cast = Some((now, now + wait_max));
     }
