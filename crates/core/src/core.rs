@@ -197,6 +197,31 @@ impl Core {
         self.cluster().ok()
     }
 
+    /// The broker's id.
+    #[doc(hidden)]
+    pub fn broker_id(&self) -> tidelog_types::BrokerId {
+        self.config.broker()
+    }
+
+    /// Checks that a caller has reached the cluster that it meant. A broker that has no cluster yet
+    /// passes the check, because it serves no data.
+    ///
+    /// # Errors
+    /// `INCONSISTENT_CLUSTER_ID`. The caller is not authenticated, so the message has no id.
+    #[doc(hidden)]
+    pub fn check_cluster_id(&self, expected: &[u8]) -> Result<(), Error> {
+        let running = self.running();
+        let stored = self.identity.as_ref().filter(|identity| !identity.forming);
+        let own = running.as_ref().map(|cluster| &cluster.id);
+        match own.or(stored.map(|identity| &identity.cluster_id)) {
+            Some(own) if own.as_bytes() != expected => Err(Error::new(
+                ErrorCode::InconsistentClusterId,
+                "this broker belongs to another cluster",
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// The reason why the broker is not ready, or `None` if it is ready.
     pub fn not_ready(&self) -> Option<String> {
         if self.stop_requested.load(Ordering::Relaxed) || self.is_stopping() {

@@ -141,6 +141,9 @@ macro_rules! added_requests {
             /// A request to one of the APIs that this crate was first released with.
             Original(Request),
             $($api(messages::$request),)*
+            /// An `ApiVersions` request that names a cluster or a broker.
+            #[doc(hidden)]
+            AddressedApiVersions(messages::AddressedApiVersionsRequest),
         }
 
         impl AnyRequest {
@@ -150,11 +153,13 @@ macro_rules! added_requests {
                 match self {
                     Self::Original(request) => request.api(),
                     $(Self::$api(_) => ApiKey::$api,)*
+                    Self::AddressedApiVersions(_) => ApiKey::ApiVersions,
                 }
             }
 
             pub(crate) fn read(api: ApiKey, from: &mut Decoder) -> Result<Self, DecodeError> {
                 match api {
+                    ApiKey::ApiVersions => Wire::read(from).map(messages::api_versions::classify),
                     $(ApiKey::$api => Wire::read(from).map(Self::$api),)*
                     _ => Request::read(api, from).map(Self::Original),
                 }
@@ -181,7 +186,7 @@ apis! {{
     DescribeGroups = 15, 0..=6, flexible 5, DescribeGroupsRequest -> DescribeGroupsResponse;
     ListGroups = 16, 0..=5, flexible 3, ListGroupsRequest -> ListGroupsResponse;
     SaslHandshake = 17, 0..=1, flexible NEVER, SaslHandshakeRequest -> SaslHandshakeResponse;
-    ApiVersions = 18, 0..=4, flexible 3, ApiVersionsRequest -> ApiVersionsResponse;
+    ApiVersions = 18, 0..=5, flexible 3, ApiVersionsRequest -> ApiVersionsResponse;
     CreateTopics = 19, 2..=7, flexible 5, CreateTopicsRequest -> CreateTopicsResponse;
     DeleteTopics = 20, 1..=6, flexible 4, DeleteTopicsRequest -> DeleteTopicsResponse;
     DeleteRecords = 21, 0..=2, flexible 2, DeleteRecordsRequest -> DeleteRecordsResponse;

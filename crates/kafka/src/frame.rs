@@ -72,6 +72,9 @@ pub fn decode_request(frame: Bytes) -> Result<Decoded, RequestError> {
     let Decoded { header, request, memory } = decode_any_request(frame)?;
     match request {
         AnyRequest::Original(request) => Ok(Decoded { header, request, memory }),
+        AnyRequest::AddressedApiVersions(request) => {
+            Ok(Decoded { header, request: Request::ApiVersions(request.into()), memory })
+        }
         added => Err(RequestError::UnsupportedApi(added.api().number())),
     }
 }

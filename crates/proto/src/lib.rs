@@ -65,6 +65,12 @@ pub const PROTOCOL: u32 = 1;
 /// response may be out of date, so a client should prefer another broker's response.
 pub const NOT_READY_HEADER: &str = "tidelog-not-ready";
 
+/// A client puts the id of its cluster in this header. A broker of another cluster refuses the call
+/// with `INCONSISTENT_CLUSTER_ID`, before it checks the credentials. Only that refusal repeats the
+/// header in its response.
+#[doc(hidden)]
+pub const CLUSTER_ID_HEADER: &str = "tidelog-cluster-id";
+
 /// The descriptors of the public services: an encoded `google.protobuf.FileDescriptorSet`.
 #[cfg(feature = "reflection")]
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("gen/tidelog.v1.bin");

@@ -2,11 +2,12 @@
 //!
 //! `services` maps each RPC to a [`Session`](tidelog_core::Session) method. `produce` and `fetch`
 //! implement the two streams that carry record batches. A client's call first passes
-//! `authentication`, which opens its session, `admission`, which bounds memory, and `lifecycle`,
-//! which handles a starting or stopping broker.
+//! `cluster_check`, `authentication`, which opens its session, `admission`, which bounds memory, and
+//! `lifecycle`, which handles a starting or stopping broker.
 
 mod admission;
 mod authentication;
+mod cluster_check;
 mod fetch;
 mod health;
 mod lanes;
@@ -43,16 +44,16 @@ use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
 use tidelog_proto::v1::topology_service_server::TopologyServiceServer;
 use tidelog_proto::v1::transaction_service_server::TransactionServiceServer;
 use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::Request;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 use tower::ServiceExt;
-use tower::util::BoxCloneService;
 use tracing::error;
 
 use self::admission::Admission;
 use self::authentication::Authentication;
+use self::cluster_check::AnyService;
 use self::health::GrpcHealth;
 use self::lifecycle::Lifecycle;
 use self::produce::ProduceStream;
@@ -172,12 +173,8 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
 }
 
-async fn serve(
-    core: Arc<Core>,
-    server: Server,
-    service: BoxCloneService<Request<Body>, Response<Body>, Infallible>,
-    acceptor: Acceptor,
-) {
+async fn serve(core: Arc<Core>, server: Server, service: AnyService, acceptor: Acceptor) {
+    let service = cluster_check::wrap(Arc::clone(&core), service);
     let name = acceptor.id().clone();
     let connections = acceptor.into_stream().map(|accepted| {
         let mut closed = core.closed().boxed();

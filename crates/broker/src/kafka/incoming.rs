@@ -184,6 +184,9 @@ impl Incoming {
             AnyRequest::Original(Request::ApiVersions(_)) => {
                 encode_response(id, version, &versions::supported()).into()
             }
+            AnyRequest::AddressedApiVersions(request) => {
+                encode_response(id, version, &versions::check_address(&self.core, &request)).into()
+            }
             AnyRequest::Original(Request::SaslHandshake(request)) => {
                 encode_response(id, version, &self.sasl.handshake(version, &request.mechanism))
                     .into()

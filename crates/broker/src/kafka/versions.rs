@@ -1,8 +1,10 @@
 //! `ApiVersions`: the first request of every client.
 
-use tidelog_kafka::messages::ApiVersionsResponse;
+use tidelog_core::Core;
 use tidelog_kafka::messages::api_versions::{ApiVersion, FinalizedFeature, SupportedFeature};
+use tidelog_kafka::messages::{AddressedApiVersionsRequest, ApiVersionsResponse};
 use tidelog_kafka::{ApiKey, code};
+use tidelog_types::BrokerId;
 
 /// Makes clients that know it use the transaction protocol V2 (KIP-890).
 const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
@@ -24,6 +26,24 @@ pub(super) fn supported() -> ApiVersionsResponse {
         }],
         ..Default::default()
     }
+}
+
+/// Responds to a client that names the cluster and the broker that it meant to reach (KIP-1242).
+pub(super) fn check_address(
+    core: &Core,
+    request: &AddressedApiVersionsRequest,
+) -> ApiVersionsResponse {
+    let error_code = match (&request.cluster_id, u32::try_from(request.node_id)) {
+        (None, _) | (_, Err(_)) => code::INVALID_REQUEST,
+        (Some(cluster), Ok(broker))
+            if core.check_cluster_id(cluster.as_bytes()).is_ok()
+                && BrokerId(broker) == core.broker_id() =>
+        {
+            return supported();
+        }
+        _ => code::REBOOTSTRAP_REQUIRED,
+    };
+    ApiVersionsResponse { error_code, ..Default::default() }
 }
 
 /// The response to an `ApiVersions` request whose version is too new for this broker. The response

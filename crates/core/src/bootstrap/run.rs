@@ -204,7 +204,7 @@ async fn open_cluster(
     }
     let dir = config.data_dir.join(VIEW_DIR);
     let view = View::open(env.clone(), dir, metadata.view()).await.map_err(|err| failed(&err))?;
-    let peers = Peers::new(Arc::clone(&env.node.connector));
+    let peers = Peers::new(Arc::clone(&env.node.connector)).within_cluster(&identity.cluster_id);
     let cluster = Cluster::new(core, identity, node, metadata, view, peers);
     cluster.node.set_configs(Arc::new(reconcile::LatestConfigs(Arc::downgrade(&cluster))));
     Ok(cluster)

@@ -66,6 +66,14 @@ impl Peers {
         Self { connector, headers: MetadataMap::new(), links: Mutex::default() }
     }
 
+    /// Makes brokers of other clusters refuse every call.
+    pub(crate) fn within_cluster(mut self, id: &str) -> Self {
+        if let Ok(id) = id.parse() {
+            self.headers.insert(tidelog_proto::CLUSTER_ID_HEADER, id);
+        }
+        self
+    }
+
     /// Adds credentials to every call, for the client listeners of another cluster.
     pub(crate) fn log_in(&mut self, authorization: &str) {
         let mut value: AsciiMetadataValue =

@@ -180,6 +180,10 @@ async fn exchange(
     let timed_out = |_| ForwardError::Lost("timed out waiting for the response".to_owned());
     let response = tokio::time::timeout(timeout, call).await.map_err(timed_out)?;
     response.map(tonic::Response::into_inner).map_err(|status| match Error::from_status(&status) {
+        // Another cluster has taken over the address, so the broker that we meant is unreachable.
+        Some(error) if status.metadata().contains_key(tidelog_proto::CLUSTER_ID_HEADER) => {
+            ForwardError::NotSent(error.message)
+        }
         Some(error) => ForwardError::Rejected(error),
         // The response was too large, and would be again after a retry.
         None if status.code() == Code::OutOfRange => {

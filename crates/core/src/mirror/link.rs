@@ -47,6 +47,7 @@ impl Link {
     ) -> Result<Self, Error> {
         let known = core.mirrors.sources.locked().get(name).cloned();
         let source = Source::load(core, name, known).await?;
+        source.expect_cluster(&settings.source_cluster);
         Ok(Self {
             core: Arc::clone(core),
             cluster: core.cluster()?,

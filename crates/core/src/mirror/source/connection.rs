@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::FutureExt;
-use tidelog_kafka::messages::ApiVersionsRequest;
+use tidelog_kafka::messages::{ApiVersionsRequest, MetadataRequest};
 use tidelog_kafka::{ApiKey, Call, DecodeError, Frame, decode_response_within, encode_request};
 use tidelog_raft::{BoxedIo, Connector};
 use tidelog_types::ErrorCode;
@@ -36,6 +36,8 @@ pub(in crate::mirror) struct Connection {
     io: BoxedIo,
     /// The highest version of each API that both sides know.
     versions: BTreeMap<ApiKey, i16>,
+    /// The cluster of the broker, once it is known.
+    pub(super) cluster_id: Option<String>,
     correlation_id: i32,
     memory: Arc<Semaphore>,
     used_at: Instant,
@@ -52,6 +54,7 @@ impl Connection {
             io: io.map_err(|err| failed(format!("cannot connect to {address}: {err}")))?,
             address: address.to_owned(),
             versions: BTreeMap::new(),
+            cluster_id: None,
             correlation_id: 0,
             memory: Arc::clone(&core.mirrors.memory),
             used_at: Instant::now(),
@@ -76,6 +79,18 @@ impl Connection {
 
     pub(in crate::mirror) fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Returns the broker's cluster. This uses `Metadata`, because most sources lack version 5 of
+    /// `ApiVersions`.
+    pub(super) async fn cluster_id(&mut self) -> Result<&str, Error> {
+        if self.cluster_id.is_none() {
+            let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+            let response = self.call(&request).await?;
+            check(response.error_code, "describe its cluster")?;
+            self.cluster_id = Some(super::one_line(response.cluster_id.unwrap_or_default()));
+        }
+        Ok(self.cluster_id.as_deref().unwrap_or_default())
     }
 
     /// Returns the connection unless it is old, or the source has closed it.

@@ -53,11 +53,7 @@ impl Source {
         let bootstrap = self.file.bootstrap.iter().filter(|address| !contacts.contains(address));
         let mut first_error = None;
         for address in Vec::from_iter(contacts.iter().chain(bootstrap)) {
-            match self
-                .call(core, address, &request)
-                .await
-                .and_then(|response| Layout::new(address, response))
-            {
+            match self.layout_at(core, address, &request).await {
                 Ok(layout) => {
                     let others = layout.brokers.values().filter(|other| *other != address);
                     *self.contacts.locked() =
@@ -68,6 +64,26 @@ impl Source {
             }
         }
         Err(first_error.expect("a source has a bootstrap address"))
+    }
+
+    /// A bootstrap address may lead to any cluster, which the caller then reports. An advertised
+    /// address must lead to the cluster that has advertised it.
+    async fn layout_at(
+        &self,
+        core: &Core,
+        address: &str,
+        request: &MetadataRequest,
+    ) -> Result<Layout, Error> {
+        let mut connection = self.connect_to_any_cluster(core, address).await?;
+        let layout = Layout::new(address, connection.call(request).await?)?;
+        connection.cluster_id = Some(layout.cluster_id.clone());
+        self.release(connection);
+        if self.file.bootstrap.iter().any(|bootstrap| bootstrap == address) {
+            self.cluster_id.locked().get_or_insert_with(|| layout.cluster_id.clone());
+        } else {
+            self.check_cluster(address, &layout.cluster_id)?;
+        }
+        Ok(layout)
     }
 
     /// Asks another broker for the next layout. This one may be cut off, and have stale metadata.

@@ -48,6 +48,8 @@ pub(super) struct Source {
     idle: Mutex<BTreeMap<String, Connection>>,
     /// The brokers to ask for metadata before the bootstrap addresses, the last responsive one first.
     contacts: Mutex<Vec<String>>,
+    /// The cluster that the mirror copies, or else the one that a bootstrap address has led to.
+    cluster_id: Mutex<Option<String>>,
 }
 
 impl Source {
@@ -82,6 +84,7 @@ impl Source {
                 file,
                 idle: Mutex::default(),
                 contacts: Mutex::default(),
+                cluster_id: Mutex::default(),
             }))
         };
         core.env.blocking(load).await.map_err(task_failed)?.map_err(on_broker)
@@ -110,8 +113,34 @@ impl Source {
         Ok(response)
     }
 
-    /// Takes an idle connection, or opens one.
+    /// Makes the source refuse connections to brokers of any other cluster.
+    pub(super) fn expect_cluster(&self, id: &str) {
+        *self.cluster_id.locked() = (!id.is_empty()).then(|| id.to_owned());
+    }
+
+    /// Takes an idle connection or opens one, and checks that it leads to the source's cluster.
     pub(super) async fn connect(&self, core: &Core, address: &str) -> Result<Connection, Error> {
+        let mut connection = self.connect_to_any_cluster(core, address).await?;
+        let found = Box::pin(connection.cluster_id()).await?;
+        self.check_cluster(address, found)?;
+        Ok(connection)
+    }
+
+    fn check_cluster(&self, address: &str, found: &str) -> Result<(), Error> {
+        match &*self.cluster_id.locked() {
+            Some(expected) if expected != found => Err(failed(format!(
+                "the source's address {address} leads to cluster {found}, not to {expected}: check \
+                 the source's advertised listeners"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn connect_to_any_cluster(
+        &self,
+        core: &Core,
+        address: &str,
+    ) -> Result<Connection, Error> {
         let idle = self.idle.locked().remove(address);
         match idle.and_then(Connection::into_reusable) {
             Some(connection) => Ok(connection),

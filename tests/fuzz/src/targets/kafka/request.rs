@@ -79,6 +79,7 @@ fn encode(Decoded { header, request, .. }: &Decoded<AnyRequest>) -> Frame {
     let request = match request {
         AnyRequest::Original(request) => request,
         AnyRequest::ListConfigResources(body) => return encode_request(id, version, client, body),
+        AnyRequest::AddressedApiVersions(body) => return encode_request(id, version, client, body),
         AnyRequest::DescribeTopicPartitions(body) => {
             return encode_request(id, version, client, body);
         }
