@@ -1,16 +1,21 @@
 //! The client's access to the network, the wall clock and randomness. Simulations replace all
 //! three.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tidelog_types::Timestamp;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::sleep;
 
 /// A byte stream to a broker.
 pub trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -29,17 +34,47 @@ pub trait Connector: Send + Sync + fmt::Debug + 'static {
     fn connect(&self, address: String) -> Dial;
 }
 
-/// Connects over TCP with `TCP_NODELAY`.
+/// How long an attempt runs before the next address of the same name is tried as well.
+const RACE_DELAY: Duration = Duration::from_millis(250);
+
+/// Connects over TCP with `TCP_NODELAY`. If the name has several addresses, it races them as in
+/// RFC 8305, so one that drops packets causes only a short delay.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpConnector;
 
 impl Connector for TcpConnector {
     fn connect(&self, address: String) -> Dial {
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
+            let stream = race(lookup_host(address).await?.collect(), TcpStream::connect).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as BoxedIo)
         })
+    }
+}
+
+/// Returns the first connection that succeeds, or else the last error.
+async fn race<T, F: Future<Output = io::Result<T>>>(
+    mut addresses: VecDeque<SocketAddr>,
+    connect: impl Fn(SocketAddr) -> F,
+) -> io::Result<T> {
+    let (mut attempts, mut was_ipv6) = (FuturesUnordered::new(), None);
+    let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    loop {
+        // Alternate between IPv4 and IPv6, because one of them may not be routed at all.
+        let other_family = addresses.iter().position(|it| Some(it.is_ipv6()) != was_ipv6);
+        if let Some(address) = addresses.remove(other_family.unwrap_or(0)) {
+            was_ipv6 = Some(address.is_ipv6());
+            attempts.push(connect(address));
+        }
+        tokio::select! {
+            biased;
+            finished = attempts.next() => match finished {
+                Some(Ok(connection)) => return Ok(connection),
+                Some(Err(failure)) => error = failure,
+                None => return Err(error),
+            },
+            () = sleep(RACE_DELAY), if !addresses.is_empty() => {}
+        }
     }
 }
 
@@ -56,8 +91,7 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+        SystemTime::now().into()
     }
 }
 
@@ -108,5 +142,23 @@ impl fmt::Debug for Environment {
             .field("connector", &self.connector)
             .field("clock", &self.clock)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn addresses_that_drop_packets_delay_the_connection_by_one_step() {
+        let addresses =
+            ["[::1]:1", "[::1]:2", "[::1]:3", "127.0.0.1:4"].map(|it| it.parse().unwrap());
+        let connect = async |address: SocketAddr| match address.is_ipv6() {
+            true => std::future::pending().await,
+            false => Ok(address.port()),
+        };
+        let started = tokio::time::Instant::now();
+        assert_eq!(race(addresses.into(), connect).await.unwrap(), 4);
+        assert_eq!(started.elapsed(), RACE_DELAY);
     }
 }

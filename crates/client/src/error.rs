@@ -129,6 +129,18 @@ pub enum Error {
         /// Why the response is invalid.
         reason: String,
     },
+    /// An address leads to a broker of another cluster, which has refused the call.
+    #[error("{address} leads to another cluster{}", wrong_address_hint(*.is_bootstrap))]
+    #[non_exhaustive]
+    WrongAddress {
+        /// The address.
+        address: String,
+        /// Whether the application has given the address. Otherwise, a broker advertises it.
+        is_bootstrap: bool,
+    },
+    /// A background task has panicked, or its runtime was shut down.
+    #[error("a background task has panicked, or its runtime was shut down")]
+    TaskEnded,
 }
 
 impl Error {
@@ -139,6 +151,7 @@ impl Error {
             Self::Unreachable { .. }
             | Self::Unavailable { .. }
             | Self::TimedOut { .. }
+            | Self::WrongAddress { .. }
             | Self::NotFormed { .. } => Kind::Retry,
             Self::Refused(rejection) => rejection.kind(),
             Self::UnknownTopic { .. }
@@ -151,7 +164,7 @@ impl Error {
             | Self::Credentials { .. }
             | Self::CredentialsNeedTls { .. }
             | Self::OtherCluster { .. } => Kind::Invalid,
-            Self::Protocol { .. } => Kind::Fatal,
+            Self::Protocol { .. } | Self::TaskEnded => Kind::Fatal,
         }
     }
 
@@ -208,6 +221,11 @@ impl Error {
             )
     }
 
+    /// Returns whether the call has not reached a broker of the client's cluster.
+    pub(crate) const fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Unavailable { .. } | Self::TimedOut { .. } | Self::WrongAddress { .. })
+    }
+
     /// Returns whether a healthy broker asked the client to send the request again.
     pub(crate) fn is_deferral(&self) -> bool {
         matches!(self.code(), Some(ErrorCode::QuotaExceeded | ErrorCode::ReauthenticationRequired))
@@ -256,6 +274,7 @@ pub struct Attempt {
     pub address: String,
     /// Why the attempt failed.
     pub reason: String,
+    pub(crate) is_other_cluster: bool,
 }
 
 impl Attempt {
@@ -263,9 +282,13 @@ impl Attempt {
         let reason = match error {
             Error::Unavailable { reason, .. } => reason.clone(),
             Error::TimedOut { after, .. } => format!("no response within {} ms", after.as_millis()),
+            Error::WrongAddress { is_bootstrap, .. } => {
+                format!("it leads to another cluster{}", wrong_address_hint(*is_bootstrap))
+            }
             error => error.to_string(),
         };
-        Self { address: address.to_owned(), reason }
+        let is_other_cluster = matches!(error, Error::WrongAddress { .. });
+        Self { address: address.to_owned(), reason, is_other_cluster }
     }
 }
 
@@ -324,8 +347,14 @@ fn reason(status: &Status) -> String {
     }
 }
 
+fn wrong_address_hint(is_bootstrap: bool) -> String {
+    let key = crate::cluster::ADVERTISED_KEY;
+    if is_bootstrap { String::new() } else { format!("; a broker advertises it: check its {key}") }
+}
+
 fn listed(tried: &[Attempt]) -> String {
-    let attempts = tried.iter().map(|Attempt { address, reason }| format!("{address} ({reason})"));
+    let attempts =
+        tried.iter().map(|Attempt { address, reason, .. }| format!("{address} ({reason})"));
     attempts.collect::<Vec<_>>().join(", ")
 }
 

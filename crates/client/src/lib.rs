@@ -12,6 +12,8 @@
 //! - [`Reader`] reads partitions from a given position without a group, like Kafka's `assign()`.
 //! - [`Keys`](keys::Keys) appends on a condition, and reads a key's latest value or its history. The
 //!   `events` module builds aggregates, projections and sagas on that.
+//! - [`typed`] sends and receives your own types as JSON, Protobuf or Avro.
+//! - [`monitor`] has the health, lag, counters and events of each component.
 //! - [`Schemas`](schemas::Schemas) manages the schema registry.
 //! - [`Admin`] manages topics, groups and brokers, like Kafka's `AdminClient`.
 //! - [`Security`] manages users, API tokens, ACLs and quotas.
@@ -43,7 +45,7 @@
 //! epoch is the Raft term. When the cache is stale, the client follows the redirect in the broker's
 //! error or refreshes the metadata, and then retries. It never replaces a cached leader with one
 //! from an older epoch. Records travel on their own connections, so metadata requests don't queue
-//! behind them.
+//! behind them. Every call carries the cluster's id, so a wrong address never leads to another cluster.
 //!
 //! # Producing
 //!
@@ -74,7 +76,7 @@
 //! - It commits only records that you have marked as processed with [`Consumer::mark`], not
 //!   everything that it has returned. You can mark records in any order.
 //! - A [`StartPolicy`] (`auto.offset.reset`) is required. It applies only when the group has no
-//!   committed offset: an offset that is out of range is an error, never a silent reset.
+//!   committed offset. An offset that is out of range is an error, unless [`OutOfRange`] allows a skip.
 //! - Commits never move an offset backwards. Use [`Admin::seek_group`] to rewind a group, which
 //!   works while the group is running.
 //! - Background tasks fetch and send heartbeats, so there is no poll loop to keep alive.
@@ -89,13 +91,15 @@
 //!
 //! The client retries transient failures until a timeout expires. The errors that it returns have a
 //! `kind` method that says how to react, see [`Kind`]. A write that times out may still have
-//! succeeded: check `maybe_written` before you send it again.
+//! succeeded: check `maybe_written` before you send it again. A failure that no call can return becomes
+//! a [`monitor::Event`] and a warning.
 //!
 //! # Authentication and quotas
 //!
 //! The client sends its [`Credentials`] with every call. A producer needs Write on its topics, a
 //! reader needs Read on its topics, and a consumer also needs Read on its group. The client never
-//! retries `UNAUTHENTICATED` or a missing permission, see [`Error::is_access_denied`].
+//! retries a missing permission, see [`Error::is_access_denied`]. It retries `UNAUTHENTICATED` only while
+//! it waits for a renewed token, see [`ClientBuilder::token_renewal_timeout`].
 //!
 //! When a token expires or is revoked, the broker ends the open streams, and the client reopens
 //! them with its current token. The client also waits when a broker enforces a quota. Neither loses
@@ -110,6 +114,7 @@
 //! so the client can run in a simulated network.
 
 pub mod admin;
+mod callback;
 mod client;
 mod cluster;
 mod connect_failure;
@@ -124,6 +129,7 @@ mod fetch;
 mod group;
 pub mod keys;
 pub mod mirrors;
+pub mod monitor;
 pub mod preview;
 mod producer;
 pub mod queue;
@@ -133,18 +139,24 @@ mod runner;
 pub mod schemas;
 pub mod security;
 mod settings;
+#[cfg(feature = "signal")]
+mod signal;
 #[cfg(feature = "tls")]
 mod tls;
 mod trace;
+pub mod typed;
 
 pub use admin::Admin;
 pub use client::{Client, ClientBuilder};
+pub use cluster::ConnectionStats;
 pub use connect_failure::ConnectFailure;
+#[expect(deprecated, reason = "re-exports the former trait")]
+pub use consumer::RebalanceListener;
 pub use consumer::{
-    CommitError, ConsumeError, Consumer, ConsumerBuilder, ConsumerRecord, ListenerFuture,
-    PartitionLag, PartitionStream, PartitionStreams, RebalanceListener, StartPolicy,
+    AssignmentListener, CommitError, ConsumeError, Consumer, ConsumerBuilder, ConsumerHandle,
+    ConsumerRecord, ListenerFuture, PartitionLag, PartitionStream, PartitionStreams, StartPolicy,
 };
-pub use credentials::Credentials;
+pub use credentials::{Credentials, Token};
 #[expect(deprecated, reason = "re-exports a former name")]
 pub use deprecated::Listening;
 pub use environment::{
@@ -154,26 +166,43 @@ pub use error::{Attempt, BrokerError, Error};
 pub use group::{CommittedOffset, OffsetCommit};
 pub use producer::{
     AbortCause, Compression, Delivery, IntoTopicName, Murmur2, Partitioner, ProduceError,
-    ProduceFailure, Producer, ProducerBuilder, Record, RecordMetadata, Recovery, Transaction,
-    TransactionError, TransactionalProducer, TryEnqueueError, murmur2,
+    ProduceFailure, Producer, ProducerBuilder, ProducerSink, Record, RecordMetadata, Recovery,
+    Transaction, TransactionError, TransactionalProducer, TryEnqueueError, murmur2,
 };
-pub use reader::{Position, ReadError, ReadPosition, ReadRecord, Reader, ReaderBuilder, Until};
+pub use reader::{
+    OutOfRange, Position, ReadError, ReadPosition, ReadRecord, Reader, ReaderBuilder, Until,
+};
 pub use runner::{
     BatchHandler, DEAD_LETTER_ATTEMPTS, DEAD_LETTER_ERROR, DEAD_LETTER_FIRST_FAILURE,
     DEAD_LETTER_OFFSET, DEAD_LETTER_PARTITION, DEAD_LETTER_TOPIC, DeadLetters, Handler,
-    HandlerError, HandlerErrorKind, Retry, RunError, Runner, RunnerBuilder, RunnerStats, Transform,
+    HandlerError, HandlerErrorKind, Retry, RunError, Runner, RunnerBuilder, RunnerHandle,
+    RunnerStats, Transform, handler_fn,
 };
 pub use security::Security;
 
+#[cfg(feature = "signal")]
+pub use signal::shutdown_signal;
 #[cfg(feature = "tls")]
 pub use tls::Tls;
 pub use trace::{InvalidTraceContext, TRACEPARENT, TRACESTATE, TraceContext};
 #[cfg(feature = "otlp")]
 pub use trace::{OtlpError, OtlpExport};
 
+pub use bytes::Bytes;
+/// The version of `rustls` that [`Tls::from_config`] takes.
+#[cfg(feature = "tls")]
+pub use tidelog_tls::rustls;
 pub use tidelog_types::batch::{Header, HeaderName};
 pub use tidelog_types::transaction::{Isolation, ProducerIdentity};
 pub use tidelog_types::{
-    BrokerId, ErrorCode, GroupName, Kind, Offset, PartitionId, ProducerEpoch, ProducerId,
-    Timestamp, TopicId, TopicName, TopicPartition, acl, user,
+    BrokerId, ErrorCode, GroupName, InvalidTopicName, Kind, Offset, PartitionId, ProducerEpoch,
+    ProducerId, Timestamp, TopicId, TopicName, TopicPartition, acl, user,
 };
+
+/// An error from the application's code.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Compiles the examples of the guide.
+#[cfg(all(doctest, feature = "avro", feature = "json", feature = "signal"))]
+#[doc = include_str!("../../../docs/client.md")]
+struct Guide;

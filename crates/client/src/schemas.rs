@@ -1,7 +1,6 @@
 //! The schema registry: registers, reads and deletes schemas, and sets compatibility levels.
 //!
-//! This module does not encode records. Encode a payload with the library of its format, and put the
-//! schema's id before it with [`SchemaId::prefix`].
+//! To encode and decode records with registered schemas, use [`crate::typed::Registry`].
 
 use std::sync::Arc;
 use std::time::Duration;

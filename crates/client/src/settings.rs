@@ -15,7 +15,7 @@ pub(crate) fn invalid(key: &str, value: &str, reason: impl Into<String>) -> Erro
 
 /// Parses a duration in milliseconds.
 pub(crate) fn millis(key: &str, value: &str) -> Result<Duration, Error> {
-    number(key, value).map(Duration::from_millis)
+    number(key, value).map(|millis| Duration::from_millis(millis).min(FOREVER))
 }
 
 /// Parses a non-negative integer.

@@ -1,9 +1,11 @@
 //! TLS for the connections to brokers.
 
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tidelog_tls::{ClientTls, KeyFiles};
+use tidelog_tls::rustls::ClientConfig;
+use tidelog_tls::{ALPN_GRPC, ClientTls, KeyFiles, Pem};
 
 use crate::settings::invalid;
 use crate::{BoxedIo, Connector, Dial, Error};
@@ -25,10 +27,29 @@ use crate::{BoxedIo, Connector, Dial, Error};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Tls {
-    ca: Option<PathBuf>,
-    cert: Option<PathBuf>,
-    key: Option<PathBuf>,
+    ca: Option<Pem>,
+    cert: Option<Pem>,
+    key: Option<Pem>,
+    config: Option<Custom>,
 }
+
+/// The application's own settings. The client never changes them, so a panic cannot corrupt them.
+#[derive(Debug)]
+struct Custom(AssertUnwindSafe<Arc<ClientConfig>>);
+
+impl Clone for Custom {
+    fn clone(&self) -> Self {
+        Self(AssertUnwindSafe(Arc::clone(&self.0)))
+    }
+}
+
+impl PartialEq for Custom {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Custom {}
 
 impl Tls {
     /// Trusts the operating system's CAs, and sends no client certificate.
@@ -36,32 +57,66 @@ impl Tls {
         Self::default()
     }
 
+    /// Uses a `rustls` config as it is, except for ALPN. This allows another crypto provider such as
+    /// aws-lc-rs, a hardware key or a custom verifier. It cannot be combined with the other methods.
+    pub fn from_config(config: impl Into<Arc<ClientConfig>>) -> Self {
+        Self { config: Some(Custom(AssertUnwindSafe(config.into()))), ..Self::default() }
+    }
+
     /// Trusts the CAs in this file instead of the operating system's.
     pub fn ca(self, path: impl Into<PathBuf>) -> Self {
-        Self { ca: Some(path.into()), ..self }
+        Self { ca: Some(Pem::file(path)), ..self }
+    }
+
+    /// Like [`Tls::ca`], with the file's text.
+    ///
+    /// ```no_run
+    /// let tls = tidelog_client::Tls::new().ca_pem(std::env::var("BROKER_CA")?);
+    /// # Ok::<(), std::env::VarError>(())
+    /// ```
+    pub fn ca_pem(self, text: impl Into<Vec<u8>>) -> Self {
+        Self { ca: Some(Pem::text(CA_PEM, text.into())), ..self }
     }
 
     /// Sends this certificate to brokers that ask for one. `key` is its unencrypted private key.
     pub fn certificate(self, cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        Self { cert: Some(cert.into()), key: Some(key.into()), ..self }
+        Self { cert: Some(Pem::file(cert)), key: Some(Pem::file(key)), ..self }
+    }
+
+    /// Like [`Tls::certificate`], with the texts of the files.
+    pub fn certificate_pem(self, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+        let (cert, key) = (Pem::text(CERT_PEM, cert.into()), Pem::text(KEY_PEM, key.into()));
+        Self { cert: Some(cert), key: Some(key), ..self }
     }
 
     /// Reads the files, and returns a connector that adds TLS to the connections of `plain`.
     pub(crate) fn wrap(self, plain: Arc<dyn Connector>) -> Result<Arc<dyn Connector>, Error> {
         let files = match (self.cert, self.key) {
-            (Some(cert), Some(key)) => Some(KeyFiles::new(cert, key)),
+            (Some(cert), Some(key)) => Some(KeyFiles::from_pem(cert, key)),
             (None, None) => None,
             (None, _) => return Err(invalid(CERT_KEY, "", format!("is required with {KEY_KEY}"))),
             (_, None) => return Err(invalid(KEY_KEY, "", format!("is required with {CERT_KEY}"))),
         };
-        let tls = ClientTls::load(self.ca, files).map_err(|err| Error::Certificate {
-            reason: err.problem.to_string(),
-            path: err.path,
-        })?;
+        let tls = match self.config {
+            Some(_) if self.ca.is_some() || files.is_some() => {
+                return Err(invalid(
+                    "tls",
+                    "",
+                    "a rustls config cannot be combined with a CA or a certificate",
+                ));
+            }
+            Some(Custom(config)) => ClientTls::from_config(config.0),
+            None => ClientTls::from_pem(self.ca, files, &[ALPN_GRPC]).map_err(|err| {
+                Error::Certificate { reason: err.problem.to_string(), path: err.path }
+            })?,
+        };
         Ok(Arc::new(TlsConnector { plain, tls: Arc::new(tls) }))
     }
 }
 
+const CA_PEM: &str = "ssl.ca.pem";
+const CERT_PEM: &str = "ssl.certificate.pem";
+const KEY_PEM: &str = "ssl.key.pem";
 const CERT_KEY: &str = "ssl.certificate.location";
 const KEY_KEY: &str = "ssl.key.location";
 
@@ -91,9 +146,12 @@ impl TlsSettings {
                 "plaintext" => self.is_on = false,
                 _ => return Err(invalid(key, value, "must be PLAINTEXT or SSL")),
             },
-            "ssl.ca.location" => self.tls.ca = Some(value.into()),
-            CERT_KEY => self.tls.cert = Some(value.into()),
-            KEY_KEY => self.tls.key = Some(value.into()),
+            "ssl.ca.location" => self.tls.ca = Some(Pem::file(value)),
+            CERT_KEY => self.tls.cert = Some(Pem::file(value)),
+            KEY_KEY => self.tls.key = Some(Pem::file(value)),
+            CA_PEM => self.tls.ca = Some(Pem::text(key, value.into())),
+            CERT_PEM => self.tls.cert = Some(Pem::text(key, value.into())),
+            KEY_PEM => self.tls.key = Some(Pem::text(key, value.into())),
             _ => return Ok(false),
         }
         Ok(true)

@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::client::{builder, client_config};
 use crate::handshake::{self, defect, failure, peer_certificate};
-use crate::pem::{Seen, read_roots};
+use crate::pem::{Pem, Seen, read_roots};
 use crate::reload::Reloading;
 use crate::server::{client_verifier, server_config};
 use crate::{
@@ -125,7 +125,7 @@ impl BrokerTls {
 impl Loaded {
     fn read(files: &KeyFiles, ca: &Path, seen: &mut Seen) -> Result<Self, Error> {
         let unsuitable = |problem: String| Problem::Unsuitable(problem).in_file(&files.cert);
-        let (identity, roots) = (files.read(seen)?, read_roots(ca, seen)?);
+        let (identity, roots) = (files.read(seen)?, read_roots(&Pem::file(ca), seen)?);
         let name = identity.chain.leaf().broker.clone().ok_or_else(|| {
             let needed = "it needs one subject alternative name URI:tidelog://CLUSTER/broker/ID";
             unsuitable(format!("the certificate names no broker: {needed}"))

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::identity::Identity;
-use crate::pem::{Seen, read_roots};
+use crate::pem::{Pem, Seen, read_roots};
 use crate::reload::Reloading;
 use crate::{
     ALPN_GRPC, ClientStream, Error, KeyFiles, Problem, RELOAD_INTERVAL, handshake, provider,
@@ -53,8 +53,31 @@ impl ClientTls {
         files: Option<KeyFiles>,
         protocols: &'static [&[u8]],
     ) -> Result<Self, Error> {
+        Self::from_pem(ca.map(Pem::file), files, protocols)
+    }
+
+    /// Uses the caller's own settings, and offers gRPC in the handshake.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_config(mut config: Arc<ClientConfig>) -> Self {
+        Arc::make_mut(&mut config).alpn_protocols = vec![ALPN_GRPC.to_vec()];
+        let config = Reloading::new(move |_: &mut Seen| Ok(Arc::clone(&config)));
+        let config = Arc::new(config.expect("the load reads no file"));
+        Self { config, read_at: Mutex::new(Instant::now()) }
+    }
+
+    /// Like [`ClientTls::with_protocols`], for files or texts.
+    ///
+    /// # Errors
+    /// As for [`ClientTls::load`].
+    #[doc(hidden)]
+    pub fn from_pem(
+        ca: Option<Pem>,
+        files: Option<KeyFiles>,
+        protocols: &'static [&[u8]],
+    ) -> Result<Self, Error> {
         let load = move |seen: &mut Seen| {
-            let roots = roots(ca.as_deref(), seen)?;
+            let roots = roots(ca.as_ref(), seen)?;
             let identity = files.as_ref().map(|files| files.read(seen)).transpose()?;
             let mut config =
                 client_config(builder().with_root_certificates(roots), identity.as_ref());
@@ -97,7 +120,7 @@ impl ClientTls {
     }
 }
 
-fn roots(ca: Option<&Path>, seen: &mut Seen) -> Result<Arc<RootCertStore>, Error> {
+fn roots(ca: Option<&Pem>, seen: &mut Seen) -> Result<Arc<RootCertStore>, Error> {
     match ca {
         Some(ca) => read_roots(ca, seen),
         None => system_roots(seen),

@@ -10,21 +10,28 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::advice::{self, Content};
 use crate::bare_key::BareKey;
-use crate::pem::{Seen, malformed, read_certificates, read_key};
+use crate::pem::{Pem, Seen, malformed, read_certificates, read_key};
 use crate::{Certificate, Chain, Error, Problem, chain, provider};
 
 /// The files of a certificate and its private key. They may be the same file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFiles {
-    pub(crate) cert: PathBuf,
-    pub(crate) key: PathBuf,
+    pub(crate) cert: Pem,
+    pub(crate) key: Pem,
 }
 
 impl KeyFiles {
     /// `cert` holds the certificate, followed by any intermediate CAs. `key` holds an unencrypted
     /// PKCS #8, PKCS #1 or SEC 1 key.
     pub fn new(cert: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        Self { cert: cert.into(), key: key.into() }
+        Self::from_pem(Pem::file(cert), Pem::file(key))
+    }
+
+    /// Like [`KeyFiles::new`], for files or texts.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_pem(cert: Pem, key: Pem) -> Self {
+        Self { cert, key }
     }
 
     /// Reads both files, and checks that they match and that the chain is valid now.
@@ -59,7 +66,7 @@ impl KeyFiles {
         certificates: &[CertificateDer<'static>],
         key: &PrivateKeyDer<'static>,
     ) -> Result<(CertifiedKey, PrivateKeyDer<'static>), Error> {
-        let mismatch = || Problem::KeyMismatch(self.cert.clone()).in_file(&self.key);
+        let mismatch = || Problem::KeyMismatch(self.cert.to_path_buf()).in_file(&self.key);
         let unsupported = |err| malformed(&self.cert, format!("unsupported certificate: {err}"));
         let leaf = ParsedCertificate::try_from(&certificates[0]).map_err(unsupported)?;
         let bare = BareKey::parse(key);

@@ -1,8 +1,9 @@
 //! Reads certificates, private keys and CA bundles from PEM files.
 
+use std::fmt;
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::RootCertStore;
@@ -19,8 +20,49 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 /// compare the private key, which cannot change without its certificate.
 pub(crate) type Seen = Vec<CertificateDer<'static>>;
 
+/// A PEM file, or its text.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq)]
+pub struct Pem {
+    /// The file, or the name under which errors mention the text.
+    path: PathBuf,
+    text: Option<Vec<u8>>,
+}
+
+impl Pem {
+    /// A file, which is read at each load.
+    pub fn file(path: impl Into<PathBuf>) -> Self {
+        Self { path: path.into(), text: None }
+    }
+
+    /// A text that errors call `name`.
+    #[must_use]
+    pub fn text(name: &str, text: Vec<u8>) -> Self {
+        Self { path: name.into(), text: Some(text) }
+    }
+
+    fn bytes(&self) -> Result<Vec<u8>, Error> {
+        self.text.clone().map_or_else(|| read_bytes(&self.path), Ok)
+    }
+}
+
+impl std::ops::Deref for Pem {
+    type Target = Path;
+
+    fn deref(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// Leaves out the text, which may be a private key.
+impl fmt::Debug for Pem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.path.fmt(f)
+    }
+}
+
 /// Reads a bundle of one or more trusted CAs.
-pub(crate) fn read_roots(path: &Path, seen: &mut Seen) -> Result<Arc<RootCertStore>, Error> {
+pub(crate) fn read_roots(path: &Pem, seen: &mut Seen) -> Result<Arc<RootCertStore>, Error> {
     let mut roots = RootCertStore::empty();
     for (number, certificate) in (1..).zip(read_certificates(path, Content::Roots, seen)?) {
         let added = roots.add(certificate);
@@ -31,11 +73,11 @@ pub(crate) fn read_roots(path: &Path, seen: &mut Seen) -> Result<Arc<RootCertSto
 
 /// Reads at least one certificate.
 pub(crate) fn read_certificates(
-    path: &Path,
+    path: &Pem,
     content: Content,
     seen: &mut Seen,
 ) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let bytes = read_bytes(path)?;
+    let bytes = path.bytes()?;
     let text = normalize(&bytes);
     // Don't quote the parser's error. It can contain a line of the file, which may also hold a key.
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
@@ -50,8 +92,8 @@ pub(crate) fn read_certificates(
     Ok(certificates)
 }
 
-pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
-    let bytes = read_bytes(path)?;
+pub(crate) fn read_key(path: &Pem) -> Result<PrivateKeyDer<'static>, Error> {
+    let bytes = path.bytes()?;
     let text = normalize(&bytes);
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(malformed(path, advice::decrypt(path)));

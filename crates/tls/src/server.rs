@@ -10,7 +10,7 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::identity::Identity;
-use crate::pem::{Seen, read_roots};
+use crate::pem::{Pem, Seen, read_roots};
 use crate::reload::Reloading;
 use crate::{Certificate, Chain, Error, KeyFiles, Problem, ServerStream, handshake, provider};
 
@@ -44,8 +44,12 @@ impl ServerTls {
             let identity = files.read(seen)?;
             let verifier = match &clients {
                 ClientCheck::None => WebPkiClientVerifier::no_client_auth(),
-                ClientCheck::Optional(ca) => client_verifier(read_roots(ca, seen)?, ca, true)?,
-                ClientCheck::Required(ca) => client_verifier(read_roots(ca, seen)?, ca, false)?,
+                ClientCheck::Optional(ca) => {
+                    client_verifier(read_roots(&Pem::file(ca), seen)?, ca, true)?
+                }
+                ClientCheck::Required(ca) => {
+                    client_verifier(read_roots(&Pem::file(ca), seen)?, ca, false)?
+                }
             };
             let config = server_config(&identity, verifier, alpn);
             Ok((identity.chain.extended(seen), config))

@@ -57,6 +57,7 @@ impl fmt::Display for NodeId {
 
 /// The number of a partition in its topic, from zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct PartitionId(pub u32);
 
 display_as_number!(PartitionId);

@@ -99,13 +99,36 @@ pub enum InvalidTopicName {
     },
 }
 
+#[cfg(feature = "serde")]
+impl serde::Serialize for TopicName {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for TopicName {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::new(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    }
+}
+
 /// One partition of a topic, by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct TopicPartition {
     /// The topic.
     pub topic: TopicName,
     /// The partition.
     pub partition: PartitionId,
+}
+
+impl TopicPartition {
+    /// Names a partition of `topic`.
+    #[must_use]
+    pub const fn new(topic: TopicName, partition: PartitionId) -> Self {
+        Self { topic, partition }
+    }
 }
 
 impl fmt::Display for TopicPartition {

@@ -1,6 +1,7 @@
 """Confluent's serializers, `tidelog consume`, and the broker's validation of records."""
 
 import json
+import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -16,6 +17,7 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import Deserializer, Serializer
 from harness.cli import Cli
+from harness.clusters import Tidelog
 from harness.rdkafka import Rdkafka, raises, unique
 from harness.records import BASE_TIME_MS, Record
 
@@ -97,6 +99,21 @@ def test_a_consumer_reads_what_a_producer_serialized(
     (value,) = round_trip(rdkafka, topic, serialize(registry, topic, form))
     assert form.deserializer(reader)(value, value_of(topic)) == form.order
     assert reader.get_versions(f"{topic}-value") == [1]
+
+
+@pytest.mark.parametrize("name", FORMATS)
+def test_the_rust_client_reads_and_writes_the_same_format(
+    cluster: Tidelog, rdkafka: Rdkafka, registry: SchemaRegistryClient, topic: str, name: str
+) -> None:
+    form, copies = FORMATS[name], unique("copies")
+    cluster.cli.run("topic", "create", copies, "-p", "1", "-c", "value.schema.validation=full")
+    produce(rdkafka, topic, serialize(registry, topic, form))
+    example = cluster.binary.parent / "examples/schema_registry"
+    environment = {"TIDELOG_BOOTSTRAP": ",".join(cluster.listeners["client"].values())}
+    subprocess.run([example, name.lower(), topic, copies], env=environment, check=True, timeout=60)
+    (copy,) = rdkafka.consume(copies, 1)
+    expected = type(form.order)(**{**ORDER, "id": 8})
+    assert form.deserializer(registry)(copy.value, value_of(copies)) == expected
 
 
 def test_a_reader_schema_reads_older_and_newer_records(

@@ -16,7 +16,7 @@ fn closed_port() -> String {
 async fn a_failed_connect_lists_every_address() {
     let addresses = [closed_port(), closed_port()];
     let began = Instant::now();
-    let error = Client::builder(&addresses).connect().await.unwrap_err();
+    let error = Client::builder(&addresses).retry_connect(false).connect().await.unwrap_err();
     assert!(began.elapsed() < Duration::from_secs(2));
     let text = error.to_string();
     assert!(addresses.iter().all(|address| text.contains(address)), "{text}");

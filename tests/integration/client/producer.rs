@@ -439,6 +439,12 @@ async fn the_producer_recovers_after_repeated_timeouts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_batch_fails_alone() {
+    // The batch after an invalid record takes over its sequence number.
+    reject_one_batch(ErrorCode::InvalidRecord, 0).await;
+    reject_one_batch(ErrorCode::MessageTooLarge, 1).await;
+}
+
+async fn reject_one_batch(code: ErrorCode, new_epochs: u32) {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);
     let client = cluster.client().connect().await.unwrap();
@@ -446,16 +452,16 @@ async fn a_rejected_batch_fails_alone() {
     let producer = client.producer().linger(Duration::from_millis(50)).batch_bytes(1);
     let producer = producer.build().await.unwrap();
     write(&producer, 0..1).await;
-    let rejected = Error::new(ErrorCode::InvalidRecord, "not this one");
+    let rejected = Error::new(code, "not this one");
     cluster.world.plant(TOPIC, 0, [Fault::Pass, Fault::Reject(rejected)]);
     let outcomes = producer.send_all((1..10).map(record)).await;
     let error = outcomes[1].as_ref().unwrap_err();
-    assert_eq!(error.code(), Some(ErrorCode::InvalidRecord));
+    assert_eq!(error.code(), Some(code));
     assert!(!error.maybe_written() && !error.is_retriable());
     assert_eq!(outcomes.iter().filter(|outcome| outcome.is_err()).count(), 1, "{outcomes:?}");
     let expected = ["0", "1", "3", "4", "5", "6", "7", "8", "9"];
     assert_eq!(cluster.world.values(TOPIC, 0), expected);
-    assert_eq!(cluster.world.state().epochs_taken, 1);
+    assert_eq!(cluster.world.state().epochs_taken, new_epochs);
 }
 
 #[tokio::test(flavor = "multi_thread")]

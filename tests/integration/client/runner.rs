@@ -168,7 +168,7 @@ async fn failed_records_are_dead_lettered_with_headers() {
         assert_eq!(letter.key.as_ref().unwrap(), &format!("k{}", n % 20));
         let (attempts, error) = match n {
             500 => ("4", "not now"),
-            501 => ("1", "the handler panicked"),
+            501 => ("1", "the handler panicked: never"),
             _ => ("1", "bad record"),
         };
         let first: i64 = headers[DEAD_LETTER_FIRST_FAILURE].parse().unwrap();

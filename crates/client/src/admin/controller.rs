@@ -93,8 +93,9 @@ impl Admin {
                 }
                 Err(error) if error.is_retriable() => {
                     // A broker also ends a call that is under way to ask for reauthentication.
-                    maybe_applied |= !matches!(error, Error::Refused(_))
-                        || error.code() == Some(ErrorCode::ReauthenticationRequired);
+                    maybe_applied |=
+                        !matches!(error, Error::Refused(_) | Error::WrongAddress { .. })
+                            || error.code() == Some(ErrorCode::ReauthenticationRequired);
                     failed.retain(|(tried, _)| *tried != address);
                     failed.push((address, error.clone()));
                     error

@@ -30,6 +30,33 @@ impl Admin {
         self.create(topics, false).await
     }
 
+    /// Creates a topic unless it exists, and waits until its partitions have leaders. Returns whether
+    /// it was created. An existing topic is left as it is, even if its settings differ.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tidelog_client::Client) -> Result<(), tidelog_client::Error> {
+    /// use tidelog_client::admin::NewTopic;
+    ///
+    /// client.admin().ensure_topic(NewTopic::new("orders".parse()?).partitions(6)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// If the topic is missing and cannot be created, or has no leaders within the request timeout.
+    pub async fn ensure_topic(&self, topic: NewTopic) -> Result<bool, Error> {
+        let name = topic.name.clone();
+        // Look first, so that a client without the permission to create it can use an existing topic.
+        let is_created = match self.cluster.refresh(&name, None).await {
+            Ok(()) => false,
+            Err(_) => match self.create_topics([topic]).await?.remove(0).1 {
+                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => false,
+                created => created.map(|_| true)?,
+            },
+        };
+        self.wait_for_leaders(&name, self.cluster.request_timeout()).await?;
+        Ok(is_created)
+    }
+
     /// Checks that [`Admin::create_topics`] would accept the topics, without creating them.
     ///
     /// # Errors

@@ -1,27 +1,85 @@
-//! Adds the client's credentials to every call on a connection.
+//! Adds the client's credentials and its cluster's id to every call on a connection.
 
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, TryFutureExt};
-use tidelog_proto::v1;
-use tidelog_types::ErrorCode;
+use tidelog_proto::CLUSTER_ID_HEADER;
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Request, Response};
-use tonic::{Code, Status, transport};
+use tonic::transport;
 use tower::{BoxError, Service, ServiceExt};
 
+use super::binding::Binding;
+use super::traffic::Traffic;
+use crate::Error;
 use crate::credentials::Authorization;
 
 /// A connection to one broker. All calls and streams go through this type.
 #[derive(Clone)]
 pub(crate) struct Channel {
     pub(super) transport: transport::Channel,
+    pub(super) traffic: Arc<Traffic>,
     pub(super) authorization: Option<Arc<Authorization>>,
+    /// `None` for the call that asks a bootstrap address for its cluster.
+    pub(super) binding: Option<Arc<Binding>>,
+}
+
+impl Channel {
+    /// Awaits a response on this channel for `base`, plus the time that the network takes.
+    pub(crate) async fn wait<F: Future>(
+        &self,
+        base: Duration,
+        response: F,
+    ) -> Result<F::Output, Error> {
+        let timed_out =
+            |after| Error::TimedOut { address: self.traffic.peer.address.clone(), after };
+        self.traffic.wait(base, response).await.map_err(timed_out)
+    }
+
+    /// Returns whether a large request may still be on its way over a slow link.
+    pub(crate) fn is_uploading(&self) -> bool {
+        self.traffic.is_uploading()
+    }
+
+    /// Records that the caller closes the connection, because responses are overdue.
+    pub(crate) fn give_up(&self) {
+        self.traffic.give_up();
+    }
+
+    async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        let Self { transport, traffic, authorization, binding } = self;
+        if let Some(id) = binding.as_ref().and_then(|binding| binding.header()) {
+            request.headers_mut().insert(CLUSTER_ID_HEADER, id);
+        }
+        let mut sent = None;
+        if let Some(authorization) = &authorization {
+            let header = authorization.header().await?;
+            if let Some(rejection) = authorization.repeat_rejection(&header) {
+                return Ok(rejection);
+            }
+            request.headers_mut().insert(AUTHORIZATION, header.clone());
+            sent = Some((authorization, header));
+        }
+        let started = Instant::now();
+        let response = transport.oneshot(request).await?;
+        if let Some(binding) =
+            binding.filter(|_| response.headers().contains_key(CLUSTER_ID_HEADER))
+        {
+            return Err(binding.on_refusal(&traffic.peer).into());
+        }
+        traffic.peer.note_response(started.elapsed());
+        match sent {
+            Some((authorization, sent)) => Ok(authorization.review(&sent, response).await?),
+            None => Ok(response),
+        }
+    }
 }
 
 impl Service<Request<Body>> for Channel {
@@ -35,11 +93,7 @@ impl Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let transport = self.transport.clone();
-        match self.authorization.clone() {
-            Some(authorization) => call_as(authorization, transport, request).boxed(),
-            None => transport.oneshot(request).err_into().boxed(),
-        }
+        self.clone().send(request).boxed()
     }
 }
 
@@ -47,24 +101,6 @@ impl fmt::Debug for Channel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Channel").finish_non_exhaustive()
     }
-}
-
-async fn call_as(
-    authorization: Arc<Authorization>,
-    transport: transport::Channel,
-    mut request: Request<Body>,
-) -> Result<Response<Body>, BoxError> {
-    let sent = authorization.header().await?;
-    request.headers_mut().insert(AUTHORIZATION, sent.clone());
-    let response = transport.oneshot(request).await?;
-    let code = Status::from_header_map(response.headers()).map(|status| status.code());
-    // The token may have been rotated and revoked while the request was on its way. Make the error
-    // retriable, because the next attempt sends the new token.
-    if code == Some(Code::Unauthenticated) && authorization.header().await? != sent {
-        let error = v1::Error::new(ErrorCode::ReauthenticationRequired, "the token has changed");
-        return Ok(Status::from(error).into_http());
-    }
-    Ok(response)
 }
 
 /// Returns whether the host in `address` is `localhost` or a loopback IP address. Other names don't

@@ -85,8 +85,8 @@ impl Cluster {
         // now belong to another cluster.
         let is_ready = !response.metadata().contains_key(NOT_READY_HEADER);
         let described = response.into_inner();
-        if is_ready && described.cluster_id == self.metadata.cluster_id() {
-            self.metadata.update_brokers(&described.cluster_id, &described.brokers);
+        if is_ready && described.cluster_id == self.id() {
+            self.metadata.update_brokers(&described.brokers);
         }
     }
 }
@@ -120,7 +120,7 @@ mod tests {
         let metadata = Metadata::default();
         metadata.broker_list.note_failure();
         advance(AGE_MAX).await;
-        metadata.update_brokers("", &[tidelog_proto::v1::Broker::default()]);
+        metadata.update_brokers(&[tidelog_proto::v1::Broker::default()]);
         advance(AGE_MAX - RETRY_INTERVAL).await;
         assert!(!metadata.broker_list.claim(AGE_MAX));
     }

@@ -40,10 +40,16 @@ pub(crate) use call;
 /// The timeouts of a request that fails over between brokers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
-    /// The timeout per broker.
+    /// The timeout per broker, on top of the time that the network takes.
     pub(crate) per_broker: Duration,
     /// The total timeout.
     pub(crate) total: Duration,
+}
+
+impl Timeouts {
+    pub(super) const fn only(total: Duration) -> Self {
+        Self { per_broker: total, total }
+    }
 }
 
 impl Cluster {
@@ -82,9 +88,10 @@ impl Cluster {
             for address in addresses {
                 let left = deadline.saturating_duration_since(Instant::now());
                 if left.is_zero() {
+                    self.note_failures(&failed);
                     return Err(best_error(failed));
                 }
-                match self.call(&address, left.min(timeouts.per_broker), call).await {
+                match self.call(&address, Timeouts { total: left, ..timeouts }, call).await {
                     Err(error) if error.is_retriable() => {
                         if let Error::Refused(rejection) = &error {
                             pause = pause.max(rejection.retry_after.unwrap_or_default());
@@ -108,6 +115,7 @@ impl Cluster {
                 }
             }
             *preferred.0.locked() = None;
+            self.note_failures(&failed);
             if Instant::now() + pause >= deadline {
                 return Err(best_error(failed));
             }

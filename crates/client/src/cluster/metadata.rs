@@ -43,14 +43,15 @@ pub(crate) struct Metadata {
 
 #[derive(Debug, Default)]
 struct Cache {
-    cluster_id: String,
     brokers: BTreeMap<u32, String>,
     topics: HashMap<TopicName, TopicMetadata>,
 }
 
 impl Metadata {
-    pub(crate) fn cluster_id(&self) -> String {
-        self.known.locked().cluster_id.clone()
+    /// Forgets everything, because the client has switched to the cluster with these brokers.
+    pub(super) fn reset(&self, brokers: &[v1::Broker]) {
+        *self.known.locked() = Cache::default();
+        self.update_brokers(brokers);
     }
 
     pub(crate) fn broker_addresses(&self) -> Vec<String> {
@@ -88,11 +89,8 @@ impl Metadata {
         }
     }
 
-    pub(crate) fn update_brokers(&self, cluster_id: &str, brokers: &[v1::Broker]) {
+    pub(crate) fn update_brokers(&self, brokers: &[v1::Broker]) {
         let mut known = self.known.locked();
-        if !cluster_id.is_empty() {
-            known.cluster_id = cluster_id.to_owned();
-        }
         if brokers.is_empty() {
             return;
         }

@@ -4,16 +4,24 @@
 //! [`Cluster::request_any`] is for reads: if one broker is slow, it also asks the next, and uses
 //! the first response. [`Cluster::request_in_turn`] fails over from one broker to the next, for
 //! requests that must not run concurrently.
+//!
+//! Every connection follows one policy. `peer` dials with a backoff per broker, `traffic` stretches
+//! timeouts on long and slow links, and `binding` keeps calls within the client's own cluster.
 
 mod authenticated;
+mod binding;
 mod broker_list;
 mod channel;
+mod connect;
 mod erased;
 mod failover;
 mod metadata;
 mod old_brokers;
+mod peer;
+mod peers;
 mod refresh;
 mod request;
+mod traffic;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -25,7 +33,6 @@ use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_proto::v1::{self, DescribeClusterRequest, DescribeClusterResponse};
 use tidelog_types::ErrorCode;
 use tidelog_types::sync::MutexExt;
-use tokio::time::{Instant, sleep};
 use tonic::{Response, Status};
 
 pub(crate) use authenticated::Channel;
@@ -34,15 +41,23 @@ pub(crate) use erased::{AnyMessage, PendingResponse};
 pub(crate) use failover::{PreferredBroker, Timeouts, call};
 pub(crate) use metadata::{Leader, TopicMetadata};
 pub(crate) use old_brokers::OldBrokers;
+pub use peers::ConnectionStats;
 
-use crate::credentials::Authorization;
+use crate::credentials::{Authorization, Secret};
 use crate::error::Attempt;
+use crate::monitor::Reporter;
 use crate::{Environment, Error};
+use binding::Binding;
 use metadata::Metadata;
+use peers::Peers;
 use refresh::Refreshes;
+use traffic::Traffic;
 
 /// The address shown in errors when the request was not for a particular broker.
 pub(crate) const ANY_BROKER: &str = "any";
+
+/// The broker setting that holds the address which clients connect to.
+pub(crate) const ADVERTISED_KEY: &str = "listener.client.advertised";
 
 /// The settings of a [`crate::ClientBuilder`].
 #[derive(Clone, Debug)]
@@ -52,7 +67,10 @@ pub(crate) struct ClusterConfig {
     /// The client's rack, or an empty string.
     pub(crate) rack: String,
     pub(crate) cluster_id: Option<String>,
+    pub(crate) follows_bootstrap: bool,
     pub(crate) connect_timeout: Duration,
+    pub(crate) retries_connect: bool,
+    pub(crate) renewal_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) metadata_age: Duration,
     pub(crate) uses_tls: bool,
@@ -65,11 +83,19 @@ impl ClusterConfig {
             client_id: "tidelog-client".to_owned(),
             rack: String::new(),
             cluster_id: None,
+            follows_bootstrap: true,
             connect_timeout: Duration::from_secs(4),
+            retries_connect: true,
+            renewal_timeout: Duration::from_secs(60),
             request_timeout: Duration::from_secs(15),
             metadata_age: Duration::from_secs(60),
             uses_tls: false,
         }
+    }
+
+    /// Returns whether the client may follow its bootstrap addresses to another cluster.
+    const fn follows(&self) -> bool {
+        self.follows_bootstrap && self.cluster_id.is_none()
     }
 }
 
@@ -81,13 +107,13 @@ pub(crate) struct Cluster {
     config: ClusterConfig,
     environment: Environment,
     authorization: Option<Arc<Authorization>>,
+    binding: Arc<Binding>,
+    peers: Peers,
+    reporter: Arc<Reporter>,
     control: Mutex<HashMap<String, Channel>>,
     metadata: Metadata,
     refreshes: Refreshes,
 }
-
-/// The retry backoff while brokers are starting or the cluster is bootstrapping.
-const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) fn metadata_client(channel: Channel) -> MetadataServiceClient<Channel> {
     MetadataServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
@@ -105,25 +131,34 @@ async fn describe(channel: Channel) -> Result<Response<DescribeClusterResponse>,
 }
 
 impl Cluster {
-    pub(crate) fn new(config: ClusterConfig, environment: Environment) -> Result<Self, Error> {
-        for address in &config.bootstrap {
-            channel::endpoint(address, &config.client_id)?;
-        }
-        Ok(Self {
-            config,
-            environment,
-            authorization: None,
+    /// Creates a client's state. It sends `credentials` with every call.
+    pub(crate) fn new(
+        config: ClusterConfig,
+        environment: Environment,
+        credentials: Option<Secret>,
+    ) -> Result<Arc<Self>, Error> {
+        let reporter = Reporter::for_client();
+        let authorize =
+            |secret| Authorization::new(secret, config.renewal_timeout, Arc::clone(&reporter));
+        let cluster = Arc::new_cyclic(|cluster| Self {
+            authorization: credentials.map(authorize).map(Arc::new),
+            binding: Arc::new(Binding::new(
+                cluster.clone(),
+                config.cluster_id.clone().unwrap_or_default(),
+            )),
+            peers: Peers::new(environment.clone(), Arc::clone(&reporter)),
             control: Mutex::default(),
             metadata: Metadata::default(),
             refreshes: Refreshes::default(),
-        })
-    }
-
-    /// Makes the client send `authorization` with every call.
-    pub(crate) fn authenticate(&mut self, authorization: Authorization) -> Result<(), Error> {
-        self.config.bootstrap.iter().try_for_each(|address| self.check_private(address))?;
-        self.authorization = Some(Arc::new(authorization));
-        Ok(())
+            reporter: Arc::clone(&reporter),
+            config: config.clone(),
+            environment,
+        });
+        for address in &config.bootstrap {
+            channel::endpoint(address, &config.client_id)?;
+            cluster.authorization.iter().try_for_each(|_| cluster.check_private(address))?;
+        }
+        Ok(cluster)
     }
 
     /// Fails unless a secret that is sent to `address` is encrypted or stays on this machine.
@@ -159,47 +194,41 @@ impl Cluster {
         self.config.metadata_age
     }
 
-    /// Fetches the initial metadata, and checks the cluster id if one is configured.
-    pub(crate) async fn connect(&self) -> Result<(), Error> {
-        let described = self.describe_formed(self.config.connect_timeout).await?;
-        match &self.config.cluster_id {
-            Some(expected) if *expected != described.cluster_id => {
-                Err(Error::OtherCluster { expected: expected.clone(), found: described.cluster_id })
-            }
-            _ => Ok(()),
-        }
+    /// Returns the id of the cluster that the client belongs to.
+    pub(crate) fn id(&self) -> String {
+        self.binding.id()
     }
 
-    /// Describes the cluster. If the brokers respond that they are still starting, or that the
-    /// cluster has not formed yet, retries for up to `within`.
-    async fn describe_formed(&self, within: Duration) -> Result<DescribeClusterResponse, Error> {
-        let deadline = Instant::now() + within;
-        let mut last_rejection = None;
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match (self.describe(left).await, last_rejection) {
-                (Err(rejection @ (Error::NotFormed { .. } | Error::Refused(_))), _)
-                    if rejection.is_retriable() && Instant::now() + CONNECT_PAUSE < deadline =>
-                {
-                    last_rejection = Some(rejection);
-                    sleep(CONNECT_PAUSE).await;
-                }
-                // The last attempt may have failed only because the deadline expired. Report the
-                // error that a broker returned earlier, which says more about the cause.
-                (Err(Error::Unreachable { .. }), Some(rejection)) => return Err(rejection),
-                (described, _) => return described,
-            }
-        }
+    pub(crate) const fn reporter(&self) -> &Arc<Reporter> {
+        &self.reporter
     }
 
-    /// Describes the cluster through the first broker that responds, and caches the broker list.
-    pub(crate) async fn describe(
-        &self,
-        within: Duration,
-    ) -> Result<DescribeClusterResponse, Error> {
-        let described = self.request_any(within, describe).await.map_err(not_formed)?;
-        self.metadata.update_brokers(&described.cluster_id, &described.brokers);
-        Ok(described)
+    pub(crate) fn connection_stats(&self) -> ConnectionStats {
+        self.peers.shared.stats()
+    }
+
+    /// Returns the time that a short timeout must add for the network.
+    pub(crate) fn slack(&self) -> Duration {
+        self.peers.shared.slack()
+    }
+
+    fn is_bootstrap(&self, address: &str) -> bool {
+        self.config.bootstrap.iter().any(|bootstrap| bootstrap == address)
+    }
+
+    /// Formats a failure to reach a broker. If the address has never worked, and the client knows it
+    /// only from the metadata, the text names the setting that it comes from.
+    pub(crate) fn explain(&self, error: &Error) -> String {
+        match error {
+            Error::Unavailable { address, .. } | Error::TimedOut { address, .. }
+                if self.metadata.broker_addresses().contains(address)
+                    && !self.is_bootstrap(address)
+                    && !self.peers.get(address).has_responded() =>
+            {
+                format!("{error}; the broker advertises this address: check its {ADVERTISED_KEY}")
+            }
+            _ => error.to_string(),
+        }
     }
 
     /// Returns a new, unshared channel to `address`. It connects lazily and reconnects after a
@@ -209,12 +238,16 @@ impl Cluster {
             // A broker on loopback may advertise addresses that are not.
             self.check_private(address)?;
         }
-        let transport = channel::dial(&self.environment, address, &self.config.client_id)?;
-        Ok(Channel { transport, authorization: self.authorization.clone() })
+        let traffic = Arc::new(Traffic::new(self.peers.get(address)));
+        let transport = channel::open(&traffic, &self.config.client_id)?;
+        let (authorization, binding) =
+            (self.authorization.clone(), Some(Arc::clone(&self.binding)));
+        Ok(Channel { transport, traffic, authorization, binding })
     }
 
     /// Lists the addresses to try, without duplicates: the known brokers, then the bootstrap
-    /// addresses. The list starts at a random broker to spread the load, and `avoid` comes last.
+    /// addresses. The list starts at a random broker to spread the load. Addresses that
+    /// are failing come later, and `avoid` comes last.
     pub(crate) fn addresses(&self, avoid: Option<&str>) -> Vec<String> {
         let mut addresses = self.metadata.broker_addresses();
         if !addresses.is_empty() {
@@ -224,10 +257,9 @@ impl Cluster {
         let unnamed = self.config.bootstrap.iter().filter(|address| !addresses.contains(address));
         let unnamed = unnamed.cloned().collect::<Vec<_>>();
         addresses.extend(unnamed);
-        if let Some(at) = addresses.iter().position(|address| Some(address.as_str()) == avoid) {
-            let avoided = addresses.remove(at);
-            addresses.push(avoided);
-        }
+        let rank =
+            |address: &String| (Some(address.as_str()) == avoid, self.peers.is_failing(address));
+        addresses.sort_by_cached_key(rank);
         addresses
     }
 
@@ -237,6 +269,12 @@ impl Cluster {
         }
         let channel = self.dial(address)?;
         Ok(self.control.locked().entry(address.to_owned()).or_insert(channel).clone())
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.reporter.stop();
     }
 }
 
@@ -256,16 +294,6 @@ pub(crate) fn best_error(failed: Vec<(String, Error)>) -> Error {
 fn unreachable(failed: &[(String, Error)]) -> Error {
     let tried = failed.iter().map(|(address, error)| Attempt::new(address, error)).collect();
     Error::Unreachable { tried }
-}
-
-/// Converts a `CLUSTER_NOT_FORMED` rejection to [`Error::NotFormed`].
-fn not_formed(error: Error) -> Error {
-    match error {
-        Error::Refused(rejection) if rejection.code == Some(ErrorCode::ClusterNotFormed) => {
-            Error::NotFormed { reason: rejection.message }
-        }
-        error => error,
-    }
 }
 
 /// Awaits the future, or never resolves if there is none.

@@ -24,7 +24,7 @@ use crate::error::BrokerError;
 const PARALLEL_REQUESTS: usize = 3;
 /// How long to wait for the other brokers after the first response. Their metadata may be newer.
 const GRACE: Duration = Duration::from_millis(20);
-/// How long a metadata refresh waits for each broker to respond.
+/// How long a metadata refresh waits for each broker to respond, on top of the network's time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delays before the client looks up a topic or partition again after brokers reported it as
 /// unknown. A topic or partition that was just created may not be in their metadata yet.
@@ -117,14 +117,26 @@ impl Cluster {
         topic: &TopicName,
         avoid: Option<&str>,
     ) -> Result<(), Error> {
-        self.shared_refresh(topic, avoid).await
+        let (refresh, has_joined) = self.shared_refresh(topic, avoid);
+        match refresh.await {
+            // That refresh may have asked the brokers before the caller created the topic.
+            Err(Error::UnknownTopic { .. }) if has_joined => {
+                self.shared_refresh(topic, avoid).0.await
+            }
+            refreshed => refreshed,
+        }
     }
 
-    fn shared_refresh(self: &Arc<Self>, topic: &TopicName, avoid: Option<&str>) -> Shared<Refresh> {
+    /// Returns a refresh of the topic, and whether it was already in progress.
+    fn shared_refresh(
+        self: &Arc<Self>,
+        topic: &TopicName,
+        avoid: Option<&str>,
+    ) -> (Shared<Refresh>, bool) {
         let mut refreshes = self.refreshes.in_progress.locked();
         let in_progress = refreshes.get(topic).and_then(WeakShared::upgrade);
         if let Some(shared) = in_progress.filter(|shared| shared.peek().is_none()) {
-            return shared;
+            return (shared, true);
         }
         refreshes.retain(|_, shared| shared.upgrade().is_some());
         let cluster = Arc::clone(self);
@@ -142,7 +154,7 @@ impl Cluster {
         if let Some(weak) = shared.downgrade() {
             refreshes.insert(topic.clone(), weak);
         }
-        shared
+        (shared, false)
     }
 
     async fn fetch_topic(&self, topic: &TopicName, addresses: Vec<String>) -> Result<(), Error> {
@@ -181,7 +193,10 @@ impl Cluster {
         match found_by {
             Some(_) => Ok(()),
             None if unknown => Err(Error::UnknownTopic { topic: topic.clone() }),
-            None => Err(refresh_error(&failed)),
+            None => {
+                self.note_failures(&failed);
+                Err(refresh_error(&failed))
+            }
         }
     }
 
@@ -192,7 +207,7 @@ impl Cluster {
             catch_up: false,
         };
         let call = |channel| async move { metadata_client(channel).describe_topics(request).await };
-        let response = self.request(&address, RESPONSE_TIMEOUT, call).await;
+        let response = self.attempt(&address, RESPONSE_TIMEOUT, call).await;
         let learned = response.and_then(|response| self.learn(topic, &address, response));
         (address, learned)
     }
@@ -203,7 +218,7 @@ impl Cluster {
         address: &str,
         response: DescribeTopicsResponse,
     ) -> Result<(), Error> {
-        self.metadata().update_brokers("", &response.brokers);
+        self.metadata().update_brokers(&response.brokers);
         match response.results.into_iter().next().and_then(|result| result.result) {
             Some(Described::Topic(described)) => {
                 self.metadata().update_topic(topic, described);

@@ -1,5 +1,6 @@
 //! Sends a request to one broker, or to whichever broker responds first.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -7,11 +8,11 @@ use futures_util::stream::FuturesUnordered;
 use tidelog_proto::NOT_READY_HEADER;
 use tidelog_types::ErrorCode;
 use tidelog_types::sync::MutexExt;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Response;
 
 use super::erased::{AnyCall, AnyMessage, AnyResponse, PendingResponse, erase};
-use super::{Backoff, Channel, Cluster, best_error};
+use super::{Backoff, Channel, Cluster, Timeouts, best_error};
 use crate::Error;
 
 /// How long to wait for a broker before sending the same request to the next one as well.
@@ -21,6 +22,9 @@ const HEDGE_DELAY: Duration = Duration::from_millis(150);
 /// broker's metadata may be stale, so the client prefers a response from a ready broker.
 const READY_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A connection is replaced if it has received nothing while a call waited this long.
+const SILENCE_MIN: Duration = Duration::from_millis(450);
+
 impl Cluster {
     /// Sends a request to the broker at `address`, with a timeout of `within`.
     pub(crate) async fn request<T: Send + 'static, F: PendingResponse<T>>(
@@ -29,8 +33,34 @@ impl Cluster {
         within: Duration,
         call: impl FnOnce(Channel) -> F,
     ) -> Result<T, Error> {
-        let response = erase(call(self.control(address)?));
-        Ok(self.receive(address, within, response).await?.into_inner().restore())
+        self.send(address, Timeouts::only(within), call).await
+    }
+
+    /// Like [`Cluster::request`], for a short timeout that is not the caller's own. It is extended by
+    /// the time that the network takes.
+    pub(crate) async fn attempt<T: Send + 'static, F: PendingResponse<T>>(
+        &self,
+        address: &str,
+        base: Duration,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<T, Error> {
+        self.send(
+            address,
+            Timeouts { per_broker: base, total: self.request_timeout().max(base) },
+            call,
+        )
+        .await
+    }
+
+    async fn send<T: Send + 'static, F: PendingResponse<T>>(
+        &self,
+        address: &str,
+        timeouts: Timeouts,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<T, Error> {
+        let channel = self.control(address)?;
+        let response = erase(call(channel.clone()));
+        Ok(self.receive(&channel, timeouts, response).await?.into_inner().restore())
     }
 
     /// Like [`Cluster::request`] with the request timeout, but sends the request again if the
@@ -57,12 +87,20 @@ impl Cluster {
     }
 
     async fn retry_at(&self, address: &str, call: &AnyCall<'_>) -> Result<AnyMessage, Error> {
-        let attempt = |left| self.call(address, left, call);
+        let attempt = |left| self.call(address, Timeouts::only(left), call);
         while_deferred(self.request_timeout(), attempt).await.map(Response::into_inner)
     }
 
     async fn retry_any(&self, within: Duration, call: &AnyCall<'_>) -> Result<AnyMessage, Error> {
-        while_deferred(within, |left| self.hedge(left, call)).await
+        let (deadline, id) = (Instant::now() + within, self.id());
+        let attempt = |left| while_deferred(left, |left| self.hedge(left, call));
+        let response = attempt(within).await;
+        if matches!(response, Err(Error::Unreachable { .. }))
+            && timeout_at(deadline, self.binding.has_switched_from(&id)).await == Ok(true)
+        {
+            return attempt(deadline.saturating_duration_since(Instant::now())).await;
+        }
+        response
     }
 
     /// Asks each broker at most once, for [`Cluster::request_any`].
@@ -76,10 +114,11 @@ impl Cluster {
             if let Some(address) = addresses.next() {
                 let left = deadline.saturating_duration_since(Instant::now());
                 in_flight.push(async move {
-                    let result = self.call(&address, left, call).await;
+                    let result = self.call(&address, Timeouts::only(left), call).await;
                     (address, result)
                 });
             } else if in_flight.is_empty() {
+                self.note_failures(&failed);
                 return fallback.ok_or_else(|| best_error(failed));
             }
             let (address, result) = tokio::select! {
@@ -105,35 +144,57 @@ impl Cluster {
     pub(super) async fn call(
         &self,
         address: &str,
-        within: Duration,
+        timeouts: Timeouts,
         call: &AnyCall<'_>,
     ) -> Result<Response<AnyMessage>, Error> {
         let channel = self.control(address)?;
-        let request = self.receive(address, within, call(channel.clone()));
-        self.refresh_brokers_beside(channel, request).await
+        let request = self.receive(&channel, timeouts, call(channel.clone()));
+        self.refresh_brokers_beside(channel.clone(), request).await
     }
 
-    /// Waits for the response of the broker at `address`.
+    /// Waits for a response on a control connection.
     async fn receive(
         &self,
-        address: &str,
-        within: Duration,
+        channel: &Channel,
+        Timeouts { per_broker, total }: Timeouts,
         response: AnyResponse<'_>,
     ) -> Result<Response<AnyMessage>, Error> {
-        let error = match timeout(within, response).await {
-            Ok(Ok(response)) => return Ok(response),
-            Ok(Err(status)) => Error::from_status(address, &status),
-            Err(_) => Error::TimedOut { address: address.to_owned(), after: within },
+        let (address, started) = (&channel.traffic.peer.address, Instant::now());
+        let error = match timeout(total, channel.wait(per_broker, response)).await {
+            Ok(Ok(Ok(response))) => return Ok(response),
+            Ok(Ok(Err(status))) => Error::from_status(address, &status),
+            Ok(Err(timed_out)) => timed_out,
+            Err(_) => Error::TimedOut { address: address.clone(), after: total },
         };
-        let is_unreachable = !matches!(error, Error::Refused(_));
-        if is_unreachable {
-            // The connection may be broken, so make the next request open a new one.
-            self.control.locked().remove(address);
+        let is_broken = match error {
+            Error::Refused(_) => false,
+            // Keep a connection that is merely slow, because a new one would be slower still.
+            Error::TimedOut { .. } => channel.traffic.is_silent_since(started, SILENCE_MIN),
+            _ => true,
+        };
+        if is_broken {
+            let mut control = self.control.locked();
+            if control.get(address).is_some_and(|it| Arc::ptr_eq(&it.traffic, &channel.traffic)) {
+                control.remove(address);
+            }
         }
-        if is_unreachable || error.code() == Some(ErrorCode::BrokerNotAvailable) {
+        if !matches!(error, Error::Refused(_))
+            || error.code() == Some(ErrorCode::BrokerNotAvailable)
+        {
             self.metadata.broker_list.note_failure();
         }
         Err(error)
+    }
+
+    /// Reports an outage if these attempts have tried every address, and no broker has responded.
+    pub(super) fn note_failures(&self, failed: &[(String, Error)]) {
+        let is_silent = |address: &String| {
+            failed.iter().any(|(tried, error)| tried == address && error.is_unreachable())
+        };
+        let known = self.metadata.broker_addresses();
+        if known.iter().chain(&self.config.bootstrap).all(is_silent) {
+            self.peers.shared.note_cut_off(super::unreachable(failed));
+        }
     }
 }
 

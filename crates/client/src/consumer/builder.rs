@@ -4,67 +4,22 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_types::InstanceId;
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{InstanceId, TopicName};
 use tokio::sync::{mpsc, oneshot};
 
+use super::config::Config;
 use super::core::Core;
-use super::{Consumer, RebalanceListener, StartPolicy, membership};
+use super::listener::{self, Listener};
+use super::{AssignmentListener, Consumer, StartPolicy, lifecycle};
 use crate::cluster::Cluster;
-use crate::fetch::FetchConfig;
 use crate::group::{GroupClient, group_name};
-use crate::settings::{FOREVER, invalid, millis, number, size};
-use crate::{Error, IntoTopicName};
+use crate::settings::{invalid, millis, number, size};
+use crate::{Error, IntoTopicName, OutOfRange};
 
 /// The range of session and rebalance timeouts that the coordinator accepts.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(1_800);
-
-#[derive(Clone, Debug)]
-pub(super) struct Config {
-    pub(super) topics: Vec<TopicName>,
-    pub(super) pattern: Option<String>,
-    pub(super) start: StartPolicy,
-    pub(super) instance_id: Option<InstanceId>,
-    pub(super) session_timeout: Duration,
-    pub(super) rebalance_timeout: Duration,
-    pub(super) auto_commit: bool,
-    pub(super) auto_commit_interval: Duration,
-    pub(super) buffer_bytes: usize,
-    pub(super) processing_deadline: Option<Duration>,
-    pub(super) fetch: FetchConfig,
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Self {
-            topics: Vec::new(),
-            pattern: None,
-            start: StartPolicy::Error,
-            instance_id: None,
-            session_timeout: Duration::from_secs(10),
-            rebalance_timeout: Duration::from_secs(60),
-            auto_commit: true,
-            auto_commit_interval: Duration::from_secs(5),
-            buffer_bytes: 32 << 20,
-            processing_deadline: None,
-            fetch: FetchConfig::default(),
-        }
-    }
-}
-
-impl Config {
-    /// How often the offsets of records marked as processed are committed, or `None` if auto commit
-    /// is disabled.
-    pub(super) fn auto_commit_every(&self) -> Option<Duration> {
-        self.auto_commit.then_some(self.auto_commit_interval.min(FOREVER))
-    }
-}
-
-/// The default rebalance listener, which does nothing.
-struct NoopListener;
-
-impl RebalanceListener for NoopListener {}
 
 /// Configures and starts a [`Consumer`].
 #[must_use]
@@ -73,13 +28,13 @@ pub struct ConsumerBuilder {
     group: String,
     config: Config,
     start: Option<StartPolicy>,
-    listener: Arc<dyn RebalanceListener>,
+    listener: Option<Listener>,
     setting_error: Option<Error>,
 }
 
 impl ConsumerBuilder {
     pub(crate) fn new(cluster: Arc<Cluster>, group: String) -> Self {
-        let (config, listener) = (Config::default(), Arc::new(NoopListener));
+        let (config, listener) = (Config::default(), None);
         Self { cluster, group, config, start: None, listener, setting_error: None }
     }
 
@@ -87,7 +42,7 @@ impl ConsumerBuilder {
     pub fn topics<T: IntoTopicName>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
         for topic in topics {
             match topic.into_topic_name() {
-                Ok(topic) => self.config.topics.push(topic),
+                Ok(topic) => self.config.subscription.topics.push(topic),
                 Err(error) => drop(self.setting_error.get_or_insert(error.into())),
             }
         }
@@ -97,7 +52,7 @@ impl ConsumerBuilder {
     /// Subscribes to every topic whose full name matches `pattern`, including topics created later.
     /// The pattern is a regular expression in RE2 syntax.
     pub fn topic_pattern(mut self, pattern: impl Into<String>) -> Self {
-        self.config.pattern = Some(pattern.into());
+        self.config.subscription.pattern = Some(pattern.into());
         self
     }
 
@@ -135,7 +90,7 @@ impl ConsumerBuilder {
     }
 
     /// Sets how long the consumer may take to release revoked partitions, including the call to
-    /// [`RebalanceListener::revoked`]. The default is 60 s, and the range is 1 s to 30 min. If it
+    /// [`AssignmentListener::revoked`]. The default is 60 s, and the range is 1 s to 30 min. If it
     /// is too short, work in progress is lost. If it is too long, one slow consumer delays the
     /// others.
     pub fn rebalance_timeout(mut self, within: Duration) -> Self {
@@ -174,8 +129,34 @@ impl ConsumerBuilder {
     }
 
     /// Sets the listener that is called when partitions are assigned, revoked or lost.
-    pub fn listener(mut self, listener: impl RebalanceListener) -> Self {
-        self.listener = Arc::new(listener);
+    pub fn on_rebalance(mut self, listener: impl AssignmentListener) -> Self {
+        self.listener = Some(listener::erase(listener));
+        self
+    }
+
+    /// Like [`Self::on_rebalance`], for the former trait.
+    #[deprecated(note = "use `on_rebalance` with an `AssignmentListener`")]
+    #[expect(deprecated, reason = "takes the former trait")]
+    pub fn listener(mut self, listener: impl super::RebalanceListener) -> Self {
+        self.listener = Some(listener::erase_former(listener));
+        self
+    }
+
+    /// Sets how long the consumer waits, before it releases a partition, for you to mark or drop the
+    /// partition's delivered records. Records that take longer are redelivered. It must be shorter than
+    /// the rebalance timeout.
+    ///
+    /// By default, the consumer waits for half of the rebalance timeout. A closing consumer then also
+    /// stops waiting when no record is finished for 2 s.
+    pub fn drain_timeout(mut self, within: Duration) -> Self {
+        self.config.drain_timeout = Some(within);
+        self
+    }
+
+    /// Sets what the consumer does if the next records of a partition were deleted. By default, that is
+    /// an error.
+    pub fn out_of_range(mut self, policy: OutOfRange) -> Self {
+        self.config.fetch.out_of_range = policy;
         self
     }
 
@@ -209,7 +190,8 @@ impl ConsumerBuilder {
 
     /// Sets an option by its Kafka name: `group.id`, `group.instance.id`, `session.timeout.ms`,
     /// `rebalance.timeout.ms`, `enable.auto.commit`, `auto.commit.interval.ms`, `auto.offset.reset`
-    /// (`earliest`, `latest`, `none`), `max.poll.interval.ms` (the processing deadline),
+    /// (`earliest`, `latest`, `none`, for both [`Self::start`] and
+    /// [`Self::out_of_range`]), `max.poll.interval.ms` (the processing deadline),
     /// `fetch.max.bytes` (the buffer), `fetch.min.bytes`, `isolation.level`.
     /// The order of different keys does not
     /// matter. [`ConsumerBuilder::build`] reports an unknown key or an invalid value.
@@ -235,11 +217,13 @@ impl ConsumerBuilder {
                 return Err(invalid(key, value, "must be true or false"));
             }
             ("auto.commit.interval.ms", _) => config.auto_commit_interval = millis(key, value)?,
-            ("auto.offset.reset", "earliest") => self.start = Some(StartPolicy::Earliest),
-            ("auto.offset.reset", "latest") => self.start = Some(StartPolicy::Latest),
-            ("auto.offset.reset", "none") => self.start = Some(StartPolicy::Error),
             ("auto.offset.reset", _) => {
-                return Err(invalid(key, value, "must be earliest, latest or none"));
+                (self.start, config.fetch.out_of_range) = match value {
+                    "earliest" => (Some(StartPolicy::Earliest), OutOfRange::Earliest),
+                    "latest" => (Some(StartPolicy::Latest), OutOfRange::Latest),
+                    "none" => (Some(StartPolicy::Error), OutOfRange::Error),
+                    _ => return Err(invalid(key, value, "must be earliest, latest or none")),
+                };
             }
             ("max.poll.interval.ms", _) => config.processing_deadline = Some(millis(key, value)?),
             ("fetch.max.bytes", _) => config.buffer_bytes = size(key, value)?,
@@ -260,10 +244,11 @@ impl ConsumerBuilder {
         Ok(())
     }
 
-    /// Returns how long a rebalance listener may wait for the application to finish processing the
-    /// records of revoked partitions. This is half of the rebalance timeout.
-    pub(crate) fn drain_timeout(&self) -> Duration {
-        self.config.rebalance_timeout / 2
+    /// Makes the consumer a runner's. With `shares_finished`, a partition's next owner skips the
+    /// records that were finished out of order.
+    pub(crate) fn for_runner(mut self, shares_finished: bool) -> Self {
+        (self.config.is_runner, self.config.shares_finished) = (true, shares_finished);
+        self
     }
 
     /// Validates the settings, and returns the start policy.
@@ -271,7 +256,8 @@ impl ConsumerBuilder {
         if let Some(error) = &self.setting_error {
             return Err(error.clone());
         }
-        if self.config.topics.is_empty() && self.config.pattern.is_none() {
+        if self.config.subscription.topics.is_empty() && self.config.subscription.pattern.is_none()
+        {
             return Err(invalid("topics", "", "subscribe to at least one topic or to a pattern"));
         }
         let bounded = |key: &str, timeout: Duration| {
@@ -282,6 +268,14 @@ impl ConsumerBuilder {
         };
         bounded("session.timeout.ms", self.config.session_timeout)?;
         bounded("rebalance.timeout.ms", self.config.rebalance_timeout)?;
+        if self.config.drain_limit() >= self.config.rebalance_timeout {
+            let value = self.config.drain_limit().as_millis().to_string();
+            return Err(invalid(
+                "drain_timeout",
+                &value,
+                "must be shorter than rebalance.timeout.ms",
+            ));
+        }
         let positive = |key: &str, period: Option<Duration>| match period {
             Some(Duration::ZERO) => Err(invalid(key, "0", "must be greater than 0")),
             _ => Ok(()),
@@ -310,8 +304,9 @@ impl ConsumerBuilder {
         let (events_to, events) = mpsc::unbounded_channel();
         let core = Arc::new(Core::new(cluster, config, calls, listener, events_to));
         let (close, closing) = oneshot::channel();
-        tokio::spawn(membership::run(Arc::clone(&core), closing));
-        Ok(Consumer { core, events, current: None, close, ended: false })
+        core.session.reporter.measure_lag(Arc::downgrade(&core), Core::lag);
+        lifecycle::start(Arc::clone(&core), closing);
+        Ok(Consumer::new(core, events, close))
     }
 }
 
@@ -331,8 +326,9 @@ mod tests {
     use crate::cluster::ClusterConfig;
 
     fn configured<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> ConsumerBuilder {
-        let cluster = Cluster::new(ClusterConfig::new(Vec::new()), Environment::default()).unwrap();
-        let builder = ConsumerBuilder::new(Arc::new(cluster), "billing".to_owned());
+        let cluster =
+            Cluster::new(ClusterConfig::new(Vec::new()), Environment::default(), None).unwrap();
+        let builder = ConsumerBuilder::new(cluster, "billing".to_owned());
         settings.into_iter().fold(builder, |builder, (key, value)| builder.set(key, value))
     }
 

@@ -55,11 +55,31 @@ impl Core {
         cursors: &[Arc<Cursor>],
         within: Duration,
     ) -> Result<(), CommitError> {
-        let uncommitted = cursors.iter().filter_map(|cursor| {
-            let uncommitted = cursor.uncommitted()?;
-            Some(Commit::new(Arc::clone(cursor), uncommitted.into()))
-        });
-        self.commit(uncommitted.collect(), within).await
+        let deadline = Instant::now() + within;
+        // An earlier commit of the same offset must not arrive later, and clear the finished records.
+        let _turn = match self.config.shares_finished {
+            true => timeout_at(deadline, self.committing.lock()).await.ok(),
+            false => None,
+        };
+        let commit = |cursor: &Arc<Cursor>| {
+            Some(Commit::new(Arc::clone(cursor), self.marked_offset(cursor)?))
+        };
+        let commits = cursors.iter().filter_map(commit).collect();
+        self.commit(commits, deadline.saturating_duration_since(Instant::now())).await
+    }
+
+    /// Returns what to commit for a partition's marks, if anything.
+    fn marked_offset(&self, cursor: &Cursor) -> Option<OffsetCommit> {
+        if let Some((offset, true)) = cursor.abandoned().filter(|_| !cursor.is_stopped()) {
+            self.report_blocked(&cursor.partition, offset);
+        }
+        match self.config.shares_finished.then(|| cursor.finished_behind_gap()).flatten() {
+            Some((position, finished)) => {
+                let metadata = finished.encode(&self.scope(&cursor.topic_id), position.offset);
+                Some(OffsetCommit::from(position).metadata(metadata))
+            }
+            None => cursor.uncommitted().map(OffsetCommit::from),
+        }
     }
 
     /// Commits offsets of owned partitions, and retries retriable failures for up to `within`.

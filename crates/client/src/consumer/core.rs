@@ -5,19 +5,23 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use tidelog_types::TopicPartition;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{TopicName, TopicPartition};
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::builder::Config;
-use super::cursor::Cursor;
+use super::config::Config;
+use super::cursor::{Cursor, Pause};
 use super::event::{Event, Notifier};
-use super::membership::TargetAssignment;
-use super::{ConsumeError, RebalanceListener};
+use super::finished::Finished;
+use super::heartbeat::TargetAssignment;
+use super::listener::Listener;
+use super::session::Session;
+use super::{CommitError, ConsumeError};
 use crate::cluster::Cluster;
 use crate::fetch::{Credit, FetchPosition, Fetcher, Source};
 use crate::group::GroupClient;
-use crate::{Admin, Error, Position};
+use crate::monitor::{EventKind, chain};
+use crate::{Admin, CommittedOffset, Error, Position};
 
 /// The state shared by a consumer and its background tasks. Only the task that manages the group
 /// membership adds and removes owned partitions.
@@ -25,7 +29,8 @@ pub(super) struct Core {
     pub(super) cluster: Arc<Cluster>,
     pub(super) config: Config,
     pub(super) calls: GroupClient,
-    pub(super) listener: Arc<dyn RebalanceListener>,
+    pub(super) listener: Option<Listener>,
+    pub(super) session: Arc<Session>,
     source: Arc<Source>,
     credit: Credit,
     state: Mutex<State>,
@@ -35,9 +40,24 @@ pub(super) struct Core {
     pub(super) heartbeat_now: Notify,
     /// Notified when the application polls for records.
     pub(super) polled: Notify,
+    /// Notified when the application changes the subscription.
+    pub(super) resubscribed: Notify,
+    /// Orders the commits of a runner.
+    pub(super) committing: tokio::sync::Mutex<()>,
+    /// The result for `Consumer::close`, once the consumer has ended.
+    pub(super) outcome: watch::Sender<Option<Result<(), CommitError>>>,
+}
+
+/// The topics that a member reads.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Subscription {
+    pub(super) topics: Vec<TopicName>,
+    pub(super) pattern: Option<String>,
 }
 
 struct State {
+    /// The subscription, and how often it has been changed.
+    subscription: (u64, Subscription),
     member: Option<Member>,
     /// The partitions that the coordinator wants this member to own (the target assignment), as of
     /// the latest heartbeat response.
@@ -46,10 +66,17 @@ struct State {
     /// For each partition that this member has released: the epoch in which it was assigned, and
     /// the last position that the member committed. The coordinator may hand the partition back
     /// with an outdated committed offset. The member then resumes from this position instead.
-    released: BTreeMap<TopicPartition, (u32, FetchPosition)>,
+    released: BTreeMap<TopicPartition, Released>,
     events: mpsc::UnboundedSender<Event>,
     /// Whether the application has called `partition_streams`.
     streamed: bool,
+}
+
+/// What a member remembers of a partition that it has released.
+struct Released {
+    granted_epoch: u32,
+    committed: FetchPosition,
+    finished: Option<Finished>,
 }
 
 /// The member id and epoch that commits are sent with.
@@ -82,12 +109,18 @@ impl Core {
         cluster: Arc<Cluster>,
         config: Config,
         calls: GroupClient,
-        listener: Arc<dyn RebalanceListener>,
+        listener: Option<Listener>,
         events: mpsc::UnboundedSender<Event>,
     ) -> Self {
-        let source = Arc::new(Source::new(Arc::clone(&cluster), config.fetch.clone()));
+        let reporter = cluster.reporter().component(format!("group {}", calls.group()));
+        let source = Arc::new(Source::new(
+            Arc::clone(&cluster),
+            config.fetch.clone(),
+            Arc::clone(&reporter),
+        ));
         let credit = Credit::share(config.buffer_bytes, 1);
         let state = State {
+            subscription: (0, config.subscription.clone()),
             member: None,
             target: None,
             owned: BTreeMap::new(),
@@ -100,13 +133,38 @@ impl Core {
             config,
             calls,
             listener,
+            session: Arc::new(Session::new(reporter)),
             source,
             credit,
             state: Mutex::new(state),
             responses: watch::Sender::new(0),
             heartbeat_now: Notify::new(),
             polled: Notify::new(),
+            resubscribed: Notify::new(),
+            committing: tokio::sync::Mutex::default(),
+            outcome: watch::Sender::new(None),
         }
+    }
+
+    pub(super) fn subscription(&self) -> (u64, Subscription) {
+        self.state.locked().subscription.clone()
+    }
+
+    pub(super) fn subscribe(&self, subscription: Subscription) {
+        let mut state = self.state.locked();
+        state.subscription = (state.subscription.0 + 1, subscription);
+        self.heartbeat_now.notify_one();
+        self.resubscribed.notify_one();
+    }
+
+    /// Names the log that a list of finished records belongs to.
+    pub(super) fn scope(&self, topic_id: &str) -> String {
+        format!("{}:{topic_id}", self.cluster.id())
+    }
+
+    /// The records of the owned partitions that the application has not processed.
+    pub(super) fn lag(&self) -> u64 {
+        self.owned().iter().filter_map(|cursor| cursor.lag().unprocessed).sum()
     }
 
     /// An admin client that looks up offsets with the consumer's isolation level.
@@ -137,6 +195,11 @@ impl Core {
                 cursor.end();
             }
         }
+        if self.session.renew(target.valid_until) {
+            state.owned.values().for_each(Cursor::wake);
+            self.session.announce_change();
+            self.session.reporter.resolve(EventKind::SessionExpired, None);
+        }
     }
 
     pub(super) fn owned(&self) -> Vec<Arc<Cursor>> {
@@ -151,7 +214,7 @@ impl Core {
     /// Only then may it commit the partition's offset.
     pub(super) fn is_assigned(&self, partition: &TopicPartition, epoch: u32) -> bool {
         let cursor = self.cursor(partition);
-        cursor.is_some_and(|cursor| cursor.granted_epoch == epoch && cursor.is_owned())
+        cursor.is_some_and(|cursor| cursor.granted_epoch == epoch && cursor.is_current())
     }
 
     /// Returns a partition with records that are marked as processed, but not known to be
@@ -169,7 +232,7 @@ impl Core {
         let Some(target) = state.target.clone() else { return Changes::default() };
         let mut changes = Changes { revision: target.revision, ..Changes::default() };
         state.owned.retain(|partition, cursor| {
-            if !cursor.is_owned() {
+            if !cursor.is_current() {
                 changes.freed |= !target.partitions.contains_key(partition);
                 changes.reassigned.push(partition.clone());
                 return false;
@@ -189,8 +252,13 @@ impl Core {
         for cursor in cursors {
             state.owned.remove(&cursor.partition);
             if let Some(committed) = cursor.committed() {
-                let position = (cursor.granted_epoch, committed);
-                state.released.insert(cursor.partition.clone(), position);
+                let finished = cursor.finished_behind_gap().filter(|_| self.config.shares_finished);
+                let (granted_epoch, finished) =
+                    (cursor.granted_epoch, finished.map(|(_, finished)| finished));
+                state.released.insert(
+                    cursor.partition.clone(),
+                    Released { granted_epoch, committed, finished },
+                );
             }
             cursor.end();
         }
@@ -205,7 +273,8 @@ impl Core {
         let mut state = self.state.locked();
         let current = state.owned.get(&old.partition).cloned();
         if current.is_none() {
-            state.released.insert(old.partition.clone(), (old.granted_epoch, committed));
+            let released = Released { granted_epoch: old.granted_epoch, committed, finished: None };
+            state.released.insert(old.partition.clone(), released);
         }
         drop(state);
         let is_behind = |it: &Arc<Cursor>| {
@@ -244,11 +313,19 @@ impl Core {
                 continue;
             }
             let before =
-                state.released.remove(partition).filter(|position| position.0 == grant.epoch);
-            let committed = grant.committed.max(before.map(|position| position.1));
+                state.released.remove(partition).filter(|it| it.granted_epoch == grant.epoch);
+            let granted = grant.committed.as_ref().map(CommittedOffset::position);
+            let committed = granted.max(before.as_ref().map(|before| before.committed));
             let notifier = state.notifier();
             let (name, id) = (partition.clone(), grant.topic_id.clone());
-            let cursor = Arc::new(Cursor::new(name, id, grant.epoch, committed, notifier));
+            let session = Arc::clone(&self.session);
+            let cursor = Arc::new(Cursor::new(name, id, grant.epoch, committed, notifier, session));
+            cursor.pause(Pause::Assignment, true);
+            let stored = grant.committed.as_ref().filter(|_| self.config.shares_finished);
+            let decode = |it: &CommittedOffset| {
+                Finished::decode(&it.metadata, &self.scope(&grant.topic_id), it.offset)
+            };
+            cursor.inherit(before.and_then(|before| before.finished).or_else(|| decode(stored?)));
             state.owned.insert(partition.clone(), Arc::clone(&cursor));
             new.push(cursor);
         }
@@ -318,8 +395,23 @@ impl Core {
         self.send(Event::Failed(error));
     }
 
+    /// Reports the error that ends the consumer, and returns it for `Consumer::close`.
+    pub(super) fn fail(&self, error: ConsumeError) -> Result<(), CommitError> {
+        self.session.reporter.fail(chain(&error));
+        self.report_error(error.clone());
+        Err(CommitError::Failed(Box::new(error)))
+    }
+
     /// Tells the application that the consumer has stopped and will deliver no more records.
-    pub(super) fn finish(&self) {
+    pub(super) fn finish(&self, outcome: Result<(), CommitError>) {
+        // A consumer that was dropped has no caller to return the error to.
+        if let Err(error) = &outcome
+            && !matches!(error, CommitError::Failed(_))
+        {
+            self.session.reporter.report(EventKind::CommitFailed, chain(error));
+        }
+        self.session.reporter.stop();
+        self.outcome.send_replace(Some(outcome));
         self.send(Event::Ended);
     }
 

@@ -58,6 +58,16 @@ pub enum ConsumeError {
         /// The processing deadline.
         after: Duration,
     },
+    /// A callback of the [`AssignmentListener`](super::AssignmentListener) has failed or panicked. The
+    /// consumer has left its group.
+    #[error("the rebalance callback `{callback}` failed: {reason}")]
+    #[non_exhaustive]
+    Callback {
+        /// The name of the callback.
+        callback: &'static str,
+        /// Its error, or the message of its panic.
+        reason: String,
+    },
 }
 
 impl ConsumeError {
@@ -69,7 +79,7 @@ impl ConsumeError {
             Self::NoOffset { .. } => Kind::Invalid,
             Self::Start { source, .. } => source.kind(),
             Self::Group { source, .. } if source.is_retriable() => Kind::Retry,
-            Self::Group { .. } => Kind::Fatal,
+            Self::Group { .. } | Self::Callback { .. } => Kind::Fatal,
             Self::ProcessingDeadline { .. } => Kind::Retry,
         }
     }
@@ -83,7 +93,7 @@ impl ConsumeError {
     /// Returns whether the consumer is now unusable.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
-        matches!(self, Self::Group { .. }) && !self.is_retriable()
+        matches!(self, Self::Group { .. } | Self::Callback { .. }) && !self.is_retriable()
     }
 
     /// Always returns `false`, because receiving records writes nothing.
@@ -164,6 +174,9 @@ pub enum CommitError {
     /// timeout.
     #[error("cannot leave the consumer group")]
     Leave(#[source] Box<Error>),
+    /// The consumer has stopped because of this error.
+    #[error("the consumer has failed")]
+    Failed(#[source] Box<ConsumeError>),
 }
 
 impl CommitError {
@@ -174,6 +187,7 @@ impl CommitError {
             Self::NotHeld { .. } => Kind::Invalid,
             Self::Refused { source, .. } => source.kind(),
             Self::TimedOut { .. } | Self::Leave(_) => Kind::Retry,
+            Self::Failed(_) => Kind::Fatal,
         }
     }
 
@@ -198,7 +212,7 @@ impl CommitError {
                 *maybe_written
             }
             Self::TimedOut { .. } => true,
-            Self::Leave(_) => false,
+            Self::Leave(_) | Self::Failed(_) => false,
         }
     }
 
@@ -208,6 +222,7 @@ impl CommitError {
         match self {
             Self::Refused { source, .. } | Self::Leave(source) => source.code(),
             Self::TimedOut { source, .. } => source.as_ref()?.code(),
+            Self::Failed(source) => source.code(),
             Self::NotHeld { .. } => None,
         }
     }

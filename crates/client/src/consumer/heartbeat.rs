@@ -11,11 +11,9 @@ use tidelog_proto::v1;
 use tidelog_types::TopicPartition;
 use tokio::time::{Instant, sleep};
 
-use super::builder::Config;
-use super::core::Core;
+use super::core::{Core, Subscription};
 use crate::Error;
 use crate::cluster::ANY_BROKER;
-use crate::fetch::FetchPosition;
 use crate::group::{CommittedOffset, partition};
 
 /// The longest time that the coordinator may delay its response to a heartbeat while it waits for
@@ -38,6 +36,8 @@ pub(super) struct TargetAssignment {
     /// the member.
     pub(super) revoking: BTreeMap<TopicPartition, u32>,
     session_timeout: Duration,
+    /// The earliest time at which the coordinator can expire the member.
+    pub(super) valid_until: Instant,
 }
 
 /// A partition in the target assignment.
@@ -45,7 +45,7 @@ pub(super) struct TargetAssignment {
 pub(super) struct AssignedPartition {
     pub(super) topic_id: String,
     pub(super) epoch: u32,
-    pub(super) committed: Option<FetchPosition>,
+    pub(super) committed: Option<CommittedOffset>,
 }
 
 /// Whether a heartbeat is a long poll.
@@ -62,9 +62,11 @@ pub(super) enum HeartbeatMode {
 #[derive(Debug)]
 pub(super) struct Heartbeater {
     member_id: String,
-    /// The member's topics and settings. Every heartbeat includes them until the coordinator has
-    /// responded once.
-    subscription: Option<v1::Subscription>,
+    /// The version of the subscription that the coordinator has confirmed. Every heartbeat includes a
+    /// newer one.
+    subscribed: Option<u64>,
+    /// The version of the subscription when the heartbeat in flight was built.
+    subscribing: u64,
     session_timeout: Duration,
     /// The version number of the assignment in the latest heartbeat response.
     revision: u64,
@@ -90,7 +92,8 @@ impl Heartbeater {
         let config = &core.config;
         Self {
             member_id: crate::group::uuid(core.cluster.environment()),
-            subscription: Some(subscription(config, core.cluster.client_id())),
+            subscribed: None,
+            subscribing: 0,
             session_timeout: config.session_timeout,
             revision: 0,
             acknowledge: None,
@@ -106,7 +109,7 @@ impl Heartbeater {
 
     /// Returns whether the coordinator has responded to a heartbeat.
     pub(super) fn has_joined(&self) -> bool {
-        self.subscription.is_none()
+        self.subscribed.is_some()
     }
 
     /// Makes the next heartbeat tell the coordinator that the member has released the partitions
@@ -128,13 +131,16 @@ impl Heartbeater {
         target: Option<&TargetAssignment>,
         mode: HeartbeatMode,
     ) -> BoxFuture<'static, Result<TargetAssignment, Error>> {
-        let wait = mode == HeartbeatMode::Wait && self.has_joined() && self.acknowledge.is_none();
+        let (version, topics) = core.subscription();
+        let is_subscribed = self.subscribed == Some(version);
+        self.subscribing = version;
+        let wait = mode == HeartbeatMode::Wait && is_subscribed && self.acknowledge.is_none();
         let max_wait = if wait { WAIT_MAX.min(self.session_timeout / 3) } else { Duration::ZERO };
         self.acknowledging = self.acknowledge.take();
         let request = v1::HeartbeatRequest {
             group_id: core.calls.group().to_string(),
             member_id: self.member_id.clone(),
-            subscription: self.subscription.clone(),
+            subscription: (!is_subscribed).then(|| subscription(core, topics)),
             revision: self.acknowledging.unwrap_or(self.revision),
             // List the owned partitions in every heartbeat after joining. The coordinator ignores a
             // reported release if the assignment has changed again since. This list still shows it
@@ -150,8 +156,8 @@ impl Heartbeater {
             if let Some(pause) = pause {
                 sleep(pause).await;
             }
-            let response = core.calls.heartbeat(request, grace).await?;
-            TargetAssignment::from_proto(response)
+            let (response, sent) = core.calls.heartbeat(request, grace).await?;
+            TargetAssignment::from_proto(response, sent)
         }
         .boxed()
     }
@@ -159,7 +165,7 @@ impl Heartbeater {
     /// Updates the state for the next heartbeat from `target`, the assignment in the coordinator's
     /// response.
     pub(super) fn on_response(&mut self, target: &TargetAssignment) {
-        self.subscription = None;
+        self.subscribed = Some(self.subscribing);
         self.acknowledging = None;
         let early = self.waiting_since.is_some_and(|since| since.elapsed() < HEARTBEAT_BACKOFF);
         self.early = early && target.revision == self.revision;
@@ -184,7 +190,7 @@ impl TargetAssignment {
         self.revision != old.revision || !self.partitions.keys().eq(old.partitions.keys())
     }
 
-    fn from_proto(response: v1::HeartbeatResponse) -> Result<Self, Error> {
+    fn from_proto(response: v1::HeartbeatResponse, sent: Instant) -> Result<Self, Error> {
         let mut partitions = BTreeMap::new();
         for assigned in response.assignment {
             let name = partition(&assigned.topic, assigned.partition)?;
@@ -192,7 +198,7 @@ impl TargetAssignment {
             let grant = AssignedPartition {
                 topic_id: assigned.topic_id,
                 epoch: assigned.granted_epoch,
-                committed: committed.as_ref().map(CommittedOffset::position),
+                committed,
             };
             partitions.insert(name, grant);
         }
@@ -203,12 +209,14 @@ impl TargetAssignment {
         if response.session_timeout_ms == 0 {
             return Err(Error::protocol(ANY_BROKER, "the session timeout is zero"));
         }
+        let session_timeout = Duration::from_millis(response.session_timeout_ms.into());
         Ok(Self {
             revision: response.revision,
             member_epoch: response.member_epoch,
             partitions,
             revoking,
-            session_timeout: Duration::from_millis(response.session_timeout_ms.into()),
+            session_timeout,
+            valid_until: sent + session_timeout,
         })
     }
 }
@@ -224,12 +232,13 @@ fn owned_partitions(core: &Core, target: Option<&TargetAssignment>) -> v1::Holdi
     v1::Holdings { partitions: names.iter().map(v1::TopicPartition::from).collect() }
 }
 
-fn subscription(config: &Config, client_id: &str) -> v1::Subscription {
+fn subscription(core: &Core, Subscription { topics, pattern }: Subscription) -> v1::Subscription {
+    let config = &core.config;
     v1::Subscription {
-        topics: config.topics.iter().map(ToString::to_string).collect(),
-        topic_pattern: config.pattern.clone().unwrap_or_default(),
+        topics: topics.iter().map(ToString::to_string).collect(),
+        topic_pattern: pattern.unwrap_or_default(),
         instance_id: config.instance_id.as_ref().map(ToString::to_string).unwrap_or_default(),
-        client_id: client_id.to_owned(),
+        client_id: core.cluster.client_id().to_owned(),
         session_timeout_ms: millis(config.session_timeout),
         rebalance_timeout_ms: millis(config.rebalance_timeout),
     }

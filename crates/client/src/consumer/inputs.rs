@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_proto::v1::CommitTransactionOffsetsRequest;
-use tidelog_types::{Offset, TopicPartition};
+use tidelog_types::TopicPartition;
 
 use super::commit::Commit;
 use super::core::Core;
 use super::cursor::Cursor;
-use super::{CommitError, ConsumerRecord};
+use super::record::Claim;
+use super::{CommitError, ConsumerHandle, ConsumerRecord};
 use crate::AbortCause;
-
-/// Lets a transaction commit a consumer's offsets, without borrowing the consumer.
-#[derive(Clone, Debug)]
-pub(crate) struct ConsumerHandle(pub(super) Arc<Core>);
 
 /// The records that a transaction has processed. The consumer counts them as unprocessed until the
 /// transaction has committed, so its own commits never include them earlier.
@@ -26,7 +23,8 @@ pub(crate) struct Inputs(BTreeMap<TopicPartition, Vec<Input>>);
 struct Input {
     core: Arc<Core>,
     cursor: Arc<Cursor>,
-    offsets: Vec<Offset>,
+    /// These keep a rebalance waiting until the transaction has ended.
+    claims: Vec<Claim>,
 }
 
 impl Inputs {
@@ -38,10 +36,10 @@ impl Inputs {
         let cursor = record.cursor();
         let inputs = self.0.entry(cursor.partition.clone()).or_default();
         match inputs.iter_mut().find(|input| Arc::ptr_eq(&input.cursor, cursor)) {
-            Some(input) => input.offsets.push(record.offset),
+            Some(input) => input.claims.push(record.claim().clone()),
             None => {
-                let (core, cursor) = (Arc::clone(&consumer.0), Arc::clone(cursor));
-                inputs.push(Input { core, cursor, offsets: vec![record.offset] });
+                let (core, cursor) = (Arc::clone(&consumer.core), Arc::clone(cursor));
+                inputs.push(Input { core, cursor, claims: vec![record.claim().clone()] });
             }
         }
     }
@@ -67,10 +65,11 @@ impl Inputs {
 
     /// Tells the consumers that the transaction has committed.
     pub(crate) fn commit(&self) {
-        for Input { core, cursor, offsets } in self.all() {
-            let last = offsets.iter().max().expect("an input has a record");
+        for Input { core, cursor, claims } in self.all() {
+            let last =
+                claims.iter().map(|claim| claim.offset).max().expect("an input has a record");
             cursor.set_committed(cursor.position_at(last.next()));
-            offsets.iter().for_each(|offset| cursor.mark(*offset));
+            claims.iter().for_each(Claim::mark);
             core.carry_over_commit(cursor);
         }
     }
@@ -98,13 +97,14 @@ impl Inputs {
 impl Input {
     fn to_commit(&self) -> Result<Commit, AbortCause> {
         let partition = self.cursor.partition.clone();
-        if !self.cursor.is_owned()
+        if !self.cursor.is_current()
             || !self.core.cursor(&partition).is_some_and(|it| Arc::ptr_eq(&it, &self.cursor))
         {
             return Err(CommitError::NotHeld { partition, maybe_written: false }.into());
         }
-        let offset = self.cursor.first_unmarked(&self.offsets);
-        if self.offsets.iter().any(|marked| *marked >= offset) {
+        let offsets = Vec::from_iter(self.claims.iter().map(|claim| claim.offset));
+        let offset = self.cursor.first_unmarked(&offsets);
+        if offsets.iter().any(|marked| *marked >= offset) {
             return Err(AbortCause::Unmarked { partition, offset });
         }
         Ok(Commit::new(Arc::clone(&self.cursor), self.cursor.position_at(offset).into()))

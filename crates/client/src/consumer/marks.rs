@@ -24,12 +24,13 @@ pub(super) struct Marks {
     /// The next offset to deliver. It follows the last delivered record, and skips any offsets
     /// whose records compaction has removed.
     next: u64,
+    highest_marked: Option<u64>,
 }
 
 impl Marks {
     /// Creates an empty tracker for a partition whose next record to deliver is at offset `next`.
     pub(super) fn new(next: Offset) -> Self {
-        Self { front: next.0..next.0, behind: BTreeMap::new(), next: next.0 }
+        Self { front: next.0..next.0, behind: BTreeMap::new(), next: next.0, highest_marked: None }
     }
 
     /// Returns the next offset to deliver. In a compacted log, the next record may have a higher
@@ -46,6 +47,16 @@ impl Marks {
     /// Returns whether every delivered record is marked as processed.
     pub(super) fn is_done(&self) -> bool {
         self.front.is_empty()
+    }
+
+    pub(super) fn highest_marked(&self) -> Option<Offset> {
+        self.highest_marked.map(Offset)
+    }
+
+    /// Returns the delivered records that are not marked, in order.
+    pub(super) fn unmarked(&self) -> impl Iterator<Item = Offset> {
+        let behind = self.behind.iter().flat_map(|(start, end)| *start..*end);
+        self.front.clone().chain(behind).map(Offset)
     }
 
     /// Records that `offset` was delivered.
@@ -77,6 +88,7 @@ impl Marks {
     /// already marked.
     pub(super) fn mark(&mut self, offset: Offset) {
         let Offset(offset) = offset;
+        self.highest_marked = self.highest_marked.max(Some(offset));
         if self.front.contains(&offset) {
             let rest = offset + 1..self.front.end;
             if offset == self.front.start {

@@ -1,9 +1,9 @@
-//! The membership task, which keeps the consumer in its group and applies assignment changes.
+//! One membership in a consumer group, from joining until the member leaves or is removed.
 //!
 //! One heartbeat is always in flight, as a long poll. Its response says which partitions the
-//! coordinator wants this member to own (the target assignment). When that changes, the task
-//! releases and takes over partitions while heartbeats continue. The task also runs auto commits,
-//! enforces the processing deadline, and closes the consumer.
+//! coordinator wants this member to own (the target assignment). When that changes, the member
+//! releases and takes over partitions while heartbeats continue. It also runs auto commits, and
+//! enforces the processing deadline.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -11,33 +11,27 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_types::{ErrorCode, TopicPartition};
-use tokio::sync::oneshot;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
-use tracing::{debug, info, warn};
+use tidelog_types::ErrorCode;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tracing::{debug, info};
 
 use super::core::{Core, Member};
-use super::heartbeat::{HeartbeatMode, Heartbeater};
+use super::heartbeat::{HeartbeatMode, Heartbeater, TargetAssignment};
+use super::lifecycle::Closing;
 use super::reconcile::{Step, reconcile, release_all};
 use super::{CommitError, ConsumeError};
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Backoff, maybe};
+use crate::cluster::{ANY_BROKER, maybe};
+use crate::monitor::{EventKind, chain};
 
-pub(super) use super::heartbeat::TargetAssignment;
+/// How often the processing deadline is checked, per length of the deadline.
+const CHECKS_PER_DEADLINE: u32 = 8;
 
-/// The timeout for leaving the group. It also limits the last offset commit when the consumer
-/// leaves because the application stopped processing records.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A shorter timeout for leaving the group, used if the request to join it got no response. In that
-/// case, the coordinator may not know the member at all.
-const UNCONFIRMED_LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The channel on which the caller of `Consumer::close` receives its result.
-pub(super) type Closed = oneshot::Sender<Result<(), CommitError>>;
+/// A change of the owned partitions that is under way.
+type Work = BoxFuture<'static, Result<Step, ConsumeError>>;
 
 /// Why a membership ended.
-enum End {
+pub(super) enum End {
     /// The consumer was closed or dropped, and has released all partitions.
     Closed(Result<(), CommitError>),
     /// The coordinator removed the member from the group, for example because its session timed
@@ -48,148 +42,32 @@ enum End {
     Overdue(Duration),
     /// The coordinator rejected the member, for example because another one took its instance id.
     Refused(Error),
+    /// A callback of the application has failed.
+    Failed(ConsumeError),
 }
 
-/// Keeps the consumer in its group until it is closed or the coordinator rejects it. Also refreshes
-/// the broker list periodically, or else an idle consumer would never discover new brokers.
-pub(super) async fn run(core: Arc<Core>, closing: oneshot::Receiver<Closed>) {
-    let refresh_periodically = async {
-        loop {
-            sleep(core.cluster.metadata_age()).await;
-            if let Err(error) = core.cluster.describe(core.cluster.request_timeout()).await {
-                debug!(group = %core.calls.group(), err = %error, "cannot refresh the broker list");
-            }
-        }
-    };
-    tokio::select! {
-        () = join_and_rejoin(Arc::clone(&core), closing) => {}
-        () = refresh_periodically => {}
-    }
-}
-
-/// Joins the group, and rejoins whenever the membership ends for a recoverable reason.
-async fn join_and_rejoin(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>) {
-    let mut backoff = Backoff::long();
-    let (reply, outcome) = loop {
-        let mut membership = Membership::new(Arc::clone(&core), &mut closing);
-        let end = membership.run().await;
-        let Membership { heartbeater, is_closing, reply, .. } = membership;
-        let mut last = Ok(());
-        if matches!(end, End::Overdue(_)) {
-            last = commit_last(&core).await;
-        }
-        let (member, uncommitted) = (core.member(), core.first_uncommitted());
-        let lost = core.lose_all();
-        if !lost.is_empty() {
-            warn!(group = %core.calls.group(), partitions = lost.len(), "consumer lost its partitions because its group membership ended");
-            core.listener.lost(&lost).await;
-        }
-        if heartbeater.has_joined() {
-            backoff = Backoff::long();
-        }
-        match end {
-            End::Closed(outcome) => {
-                if member.is_none() {
-                    leave_unconfirmed(&core, heartbeater.member_id()).await;
-                }
-                break (reply, outcome.and(leave(&core, member).await));
-            }
-            End::Refused(error) => {
-                let source = Box::new(error.clone());
-                core.report_error(core.group_error(error));
-                let rejected =
-                    |partition| CommitError::Refused { partition, maybe_written: true, source };
-                break (reply, not_committed(uncommitted, rejected));
-            }
-            End::Expired if is_closing => {
-                let not_owned = |partition| CommitError::NotHeld { partition, maybe_written: true };
-                break (reply, not_committed(uncommitted, not_owned));
-            }
-            End::Overdue(_) if is_closing => break (reply, last.and(leave(&core, member).await)),
-            End::Expired => sleep(backoff.next()).await,
-            End::Overdue(after) => {
-                if let Err(error) = leave(&core, member).await {
-                    debug!(group = %core.calls.group(), err = %error, "cannot leave the group");
-                }
-                // Ignore calls to `recv` that were made before the consumer left the group. Rejoin
-                // only when the application asks for records again.
-                let _ = core.polled.notified().now_or_never();
-                core.report_error(ConsumeError::ProcessingDeadline { after });
-                tokio::select! {
-                    biased;
-                    reply = &mut closing => break (reply.ok(), Ok(())),
-                    () = core.polled.notified() => {}
-                }
-            }
-        }
-    };
-    core.finish();
-    if let Some(reply) = reply {
-        // The caller of `close` may have stopped waiting.
-        let _ = reply.send(outcome);
-    }
-}
-
-/// Stops delivery from all partitions, and commits the processed records before the consumer leaves
-/// the group.
-async fn commit_last(core: &Core) -> Result<(), CommitError> {
-    let owned = core.owned();
-    owned.iter().for_each(|cursor| cursor.stop());
-    let outcome = core.commit_marked(&owned, LEAVE_TIMEOUT).await;
-    if let Err(error) = &outcome {
-        warn!(group = %core.calls.group(), err = %error, "cannot commit offsets before leaving the group");
-    }
-    outcome
-}
-
-/// Returns the result for `Consumer::close` when the consumer could not make its final commit.
-/// `uncommitted` is a partition with processed records that are not committed. If there is one, the
-/// result is an error. Otherwise, closing succeeds.
-fn not_committed(
-    uncommitted: Option<TopicPartition>,
-    error: impl FnOnce(TopicPartition) -> CommitError,
-) -> Result<(), CommitError> {
-    uncommitted.map_or(Ok(()), |partition| Err(error(partition)))
-}
-
-/// Tells the coordinator that the member leaves the group. Does nothing for a static member, so
-/// that a restarted consumer with the same instance id can take over its partitions.
-async fn leave(core: &Core, member: Option<Member>) -> Result<(), CommitError> {
-    let Some(member) = member.filter(|_| core.config.instance_id.is_none()) else { return Ok(()) };
-    let left = core.calls.leave(member.id, LEAVE_TIMEOUT).await;
-    left.map_err(|error| CommitError::Leave(Box::new(error)))
-}
-
-/// Tries to leave the group although the request to join it got no response. The coordinator may
-/// have added the member anyway.
-async fn leave_unconfirmed(core: &Core, id: &str) {
-    let member = Member { id: id.to_owned(), epoch: 0 };
-    let left = timeout(UNCONFIRMED_LEAVE_TIMEOUT, leave(core, Some(member))).await;
-    debug!(group = %core.calls.group(), ?left, "consumer closed before the coordinator responded");
-}
-
-/// One membership, which lasts from joining the group until the member leaves or is removed.
-struct Membership<'a> {
+/// The state of a membership.
+pub(super) struct Membership<'a> {
     core: Arc<Core>,
-    closing: &'a mut oneshot::Receiver<Closed>,
-    heartbeater: Heartbeater,
+    closing: &'a mut Closing,
+    pub(super) heartbeater: Heartbeater,
     /// The latest target assignment.
     target: Option<Arc<TargetAssignment>>,
     /// Whether the consumer must compare its partitions with the target assignment again.
     must_reconcile: bool,
     /// Set while the consumer closes.
-    is_closing: bool,
-    /// The caller that is waiting in `Consumer::close`.
-    reply: Option<Closed>,
+    pub(super) is_closing: bool,
+    /// When the application was last seen to make progress.
+    last_progress: Instant,
     /// When the coordinator last responded, or when its unavailability was last reported.
     last_response: Instant,
 }
 
 impl<'a> Membership<'a> {
-    fn new(core: Arc<Core>, closing: &'a mut oneshot::Receiver<Closed>) -> Self {
+    pub(super) fn new(core: Arc<Core>, closing: &'a mut Closing) -> Self {
         let heartbeater = Heartbeater::new(&core);
         let last_response = Instant::now();
-        let (target, must_reconcile, is_closing, reply) = (None, false, false, None);
+        let (target, must_reconcile, is_closing) = (None, false, false);
         Self {
             core,
             closing,
@@ -197,27 +75,26 @@ impl<'a> Membership<'a> {
             target,
             must_reconcile,
             is_closing,
-            reply,
+            last_progress: last_response,
             last_response,
         }
     }
 
-    async fn run(&mut self) -> End {
+    pub(super) async fn run(&mut self) -> End {
         let core = Arc::clone(&self.core);
         let mut heartbeat = self.next_heartbeat(HeartbeatMode::Now);
-        let mut work: Option<BoxFuture<'static, Step>> = None;
+        let mut work: Option<Work> = None;
         let mut commit: Option<BoxFuture<'static, ()>> = None;
         let mut commits = core.config.auto_commit_every().map(every);
-        let mut checks = core.config.processing_deadline.map(|deadline| every(deadline / 4));
+        let mut checks =
+            core.config.processing_deadline.map(|deadline| every(deadline / CHECKS_PER_DEADLINE));
         loop {
             if work.is_none() {
                 work = self.next_work();
             }
             tokio::select! {
                 biased;
-                reply = &mut *self.closing, if !self.is_closing => {
-                    (self.is_closing, self.reply) = (true, reply.ok());
-                }
+                _ = &mut *self.closing, if !self.is_closing => self.is_closing = true,
                 response = &mut heartbeat => {
                     if let Some(end) = self.on_response(response) {
                         return end;
@@ -227,15 +104,16 @@ impl<'a> Membership<'a> {
                 step = maybe(&mut work) => {
                     work = None;
                     match step {
-                        Step::Settled => {}
-                        Step::Released(revision) => {
+                        Ok(Step::Settled) => {}
+                        Ok(Step::Released(revision)) => {
                             self.must_reconcile = true;
                             self.heartbeater.acknowledge(revision);
                             if self.heartbeater.may_interrupt() {
                                 heartbeat = self.next_heartbeat(HeartbeatMode::Now);
                             }
                         }
-                        Step::Closed(outcome) => return End::Closed(outcome),
+                        Ok(Step::Closed(outcome)) => return End::Closed(outcome),
+                        Err(error) => return End::Failed(error),
                     }
                 }
                 () = core.heartbeat_now.notified() => {
@@ -250,12 +128,23 @@ impl<'a> Membership<'a> {
                 }
                 () = maybe(&mut commit) => commit = None,
                 () = tick(&mut checks) => {
-                    if let Some(after) = overdue(&core) {
+                    if let Some(after) = self.overdue() {
                         return End::Overdue(after);
                     }
                 }
             }
         }
+    }
+
+    /// Returns the length of the processing deadline if the application has missed it. That is the case
+    /// if it has unprocessed records, and marks none of them as processed for that long.
+    fn overdue(&mut self) -> Option<Duration> {
+        let (deadline, owned) = (self.core.config.processing_deadline?, self.core.owned());
+        if owned.iter().filter(|cursor| cursor.take_progress()).count() > 0 {
+            self.last_progress = Instant::now();
+        }
+        let waiting = owned.iter().any(|cursor| cursor.is_waiting());
+        (waiting && self.last_progress.elapsed() > deadline).then_some(deadline)
     }
 
     fn next_heartbeat(
@@ -267,7 +156,7 @@ impl<'a> Membership<'a> {
 
     /// Returns the next job to run, if any: releasing all partitions because the consumer is
     /// closing, or applying a new assignment from the coordinator.
-    fn next_work(&mut self) -> Option<BoxFuture<'static, Step>> {
+    fn next_work(&mut self) -> Option<Work> {
         let core = Arc::clone(&self.core);
         if self.is_closing {
             return Some(release_all(core).boxed());
@@ -350,20 +239,12 @@ impl<'a> Membership<'a> {
 /// interval.
 async fn auto_commit(core: Arc<Core>) {
     let within = core.cluster.request_timeout();
-    if let Err(error) = core.commit_marked(&core.owned(), within).await {
-        warn!(group = %core.calls.group(), err = %error, "auto commit failed");
+    let mut owned = core.owned();
+    // Only the last commit of a partition that is being released lists its finished records.
+    owned.retain(|cursor| !(core.config.shares_finished && cursor.is_stopped()));
+    if let Err(error) = core.commit_marked(&owned, within).await {
+        core.session.reporter.report(EventKind::CommitFailed, chain(&error));
     }
-}
-
-/// Returns the length of the processing deadline if the application has missed it, or else `None`.
-/// The application misses the deadline if it has unprocessed records and marks none of them as
-/// processed for that long.
-fn overdue(core: &Core) -> Option<Duration> {
-    let deadline = core.config.processing_deadline?;
-    let owned = core.owned();
-    let progress = owned.iter().map(|cursor| cursor.progress()).max()?;
-    let waiting = owned.iter().any(|cursor| cursor.is_waiting());
-    (waiting && progress.elapsed() > deadline).then_some(deadline)
 }
 
 fn every(period: Duration) -> Interval {

@@ -12,23 +12,30 @@
 //! ```
 
 mod builder;
+mod checks;
 mod commit;
+mod config;
 mod core;
 mod cursor;
 mod error;
 mod event;
+mod finished;
+mod handle;
 mod heartbeat;
 mod inputs;
+mod lifecycle;
 mod listener;
 mod marks;
 mod membership;
 mod reconcile;
 mod record;
+mod session;
 mod start;
 mod streams;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -40,37 +47,32 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 pub use builder::ConsumerBuilder;
+pub(crate) use cursor::{Cursor, Pause};
 pub use error::{CommitError, ConsumeError};
-pub(crate) use inputs::{ConsumerHandle, Inputs};
-pub use listener::{ListenerFuture, RebalanceListener};
+pub(crate) use finished::UNFINISHED_MAX;
+pub use handle::{ConsumerHandle, PartitionLag};
+pub(crate) use inputs::Inputs;
+#[expect(deprecated, reason = "re-exports the former trait")]
+pub use listener::RebalanceListener;
+pub use listener::{AssignmentListener, ListenerFuture};
 pub use record::ConsumerRecord;
 pub use start::StartPolicy;
 pub use streams::{PartitionStream, PartitionStreams};
 
 use self::core::Core;
-use crate::admin::OffsetAt;
+use crate::callback::TimeSlice;
+use crate::cluster::ANY_BROKER;
+use crate::monitor::Monitor;
 use crate::{CommittedOffset, Error, OffsetCommit, Position, ReadPosition};
-use commit::Commit;
-use cursor::Cursor;
 use event::{Event, Taken};
-use membership::Closed;
-
-/// A consumer's lag in one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct PartitionLag {
-    /// The partition.
-    pub partition: TopicPartition,
-    /// The number of records not yet delivered, or `None` until the leader has responded.
-    pub records: Option<u64>,
-}
 
 /// A member of a consumer group. It delivers the records of its assigned partitions, each partition
 /// in offset order.
 ///
 /// Delivery is at least once. Call [`Consumer::mark`] after you have processed a record. The
-/// consumer commits each partition only up to its first unmarked record. After a crash or a
-/// rebalance, records from that point on are delivered again, and none is skipped.
+/// consumer commits each partition only up to its first unmarked record. After a crash, records
+/// from that point on are delivered again, and none is skipped. A rebalance waits for the records that
+/// are in use, so it repeats none.
 ///
 /// Heartbeats run in the background, so slow processing does not end the membership unless you set
 /// a [`ConsumerBuilder::processing_deadline`]. The consumer also implements [`Stream`].
@@ -94,15 +96,26 @@ pub struct PartitionLag {
 /// If it is dropped without [`Consumer::close`], it commits and leaves the group in the background,
 /// on a best-effort basis.
 pub struct Consumer {
-    core: Arc<Core>,
+    handle: ConsumerHandle,
     events: mpsc::UnboundedReceiver<Event>,
     /// The partition whose buffered records the application is currently receiving.
     current: Option<Arc<Cursor>>,
-    close: oneshot::Sender<Closed>,
+    slice: TimeSlice,
+    /// Dropping this makes the background task leave the group.
+    close: oneshot::Sender<()>,
     ended: bool,
 }
 
 impl Consumer {
+    fn new(
+        core: Arc<Core>,
+        events: mpsc::UnboundedReceiver<Event>,
+        close: oneshot::Sender<()>,
+    ) -> Self {
+        let (handle, slice) = (ConsumerHandle { core }, TimeSlice::default());
+        Self { handle, events, current: None, slice, close, ended: false }
+    }
+
     /// Returns the next record, or `None` after a fatal error.
     ///
     /// This method is cancel safe: no record is lost.
@@ -110,11 +123,20 @@ impl Consumer {
     /// # Errors
     /// See [`ConsumeError`] for how to react. An error in one partition does not stop the others.
     pub async fn recv(&mut self) -> Result<Option<ConsumerRecord>, ConsumeError> {
-        std::future::poll_fn(|cx| self.poll_recv(cx)).await
+        poll_fn(|cx| self.poll_recv(cx)).await
     }
 
     /// Returns up to `max` records from one partition, waiting up to `wait` if none is buffered.
     /// Returns an empty list on timeout, and `None` after a fatal error.
+    ///
+    /// ```no_run
+    /// # async fn example(mut consumer: tidelog_client::Consumer) -> Result<(), Box<dyn std::error::Error>> {
+    /// while let Some(records) = consumer.recv_batch(500, std::time::Duration::from_secs(1)).await? {
+    ///     println!("storing {} rows", records.len());
+    ///     records.iter().for_each(|record| record.mark());
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// This method is cancel safe: no record is lost.
     ///
@@ -128,10 +150,22 @@ impl Consumer {
         if max == 0 {
             return Ok(Some(Vec::new()));
         }
+        poll_fn(|cx| self.slice.poll(cx)).await;
         // A timeout cannot lose records: `poll_batch` takes records out of the buffer only in the
         // call that returns them.
-        let batch = std::future::poll_fn(|cx| self.poll_batch(cx, max));
+        let batch = poll_fn(|cx| self.poll_batch(cx, max));
         timeout(wait, batch).await.unwrap_or_else(|_| Ok(Some(Vec::new())))
+    }
+
+    /// Like [`Consumer::recv_batch`], but returns `None` at once if nothing is buffered.
+    pub(crate) async fn try_recv_batch(
+        &mut self,
+        max: usize,
+    ) -> Option<Result<Option<Vec<ConsumerRecord>>, ConsumeError>> {
+        match poll_fn(|cx| Poll::Ready(self.poll_batch(cx, max))).await {
+            Poll::Ready(received) => Some(received),
+            Poll::Pending => None,
+        }
     }
 
     /// Splits the consumer into one stream per assigned partition, including partitions assigned
@@ -157,7 +191,8 @@ impl Consumer {
     /// ```
     pub fn partition_streams(&mut self) -> PartitionStreams {
         (self.current, self.ended) = (None, true);
-        PartitionStreams { core: Arc::clone(&self.core), events: self.core.split() }
+        let core = Arc::clone(&self.handle.core);
+        PartitionStreams { events: core.split(), core }
     }
 
     /// Marks a record as processed, so that the next auto commit or [`Consumer::commit`] includes
@@ -167,52 +202,26 @@ impl Consumer {
         record.mark();
     }
 
-    /// Commits the records that are marked as processed, in all partitions.
-    ///
-    /// Dropping the future is harmless, but the commit may still take effect.
+    /// See [`ConsumerHandle::commit`].
     ///
     /// # Errors
     /// Returns the first error, see [`CommitError`].
     pub async fn commit(&self) -> Result<(), CommitError> {
-        let within = self.core.cluster.request_timeout();
-        self.core.commit_marked(&self.core.owned(), within).await
+        self.handle.commit().await
     }
 
-    /// Commits the given offsets, regardless of which records are marked. An offset below the
-    /// committed one has no effect: only [`crate::Admin::seek_group`] moves a group backwards.
-    ///
-    /// Dropping the future is harmless, but the commit may still take effect.
+    /// See [`ConsumerHandle::commit_offsets`].
     ///
     /// # Errors
-    /// [`CommitError::NotHeld`] if the consumer does not own a partition, or else the first error.
-    /// The other offsets are still committed.
+    /// If the consumer does not own a partition, or the commit fails.
     pub async fn commit_offsets<O: Into<OffsetCommit>>(
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, O)>,
     ) -> Result<(), CommitError> {
-        let (mut commits, mut missing) = (Vec::new(), None);
-        for (partition, offset) in offsets {
-            match self.core.cursor(&partition) {
-                Some(cursor) => {
-                    let mut offset = offset.into();
-                    offset.leader_epoch =
-                        offset.leader_epoch.or_else(|| cursor.epoch_before(offset.offset));
-                    commits.push(Commit::new(cursor, offset));
-                }
-                None => drop(missing.get_or_insert(partition)),
-            }
-        }
-        let outcome = self.core.commit(commits, self.core.cluster.request_timeout()).await;
-        match missing {
-            Some(partition) => Err(CommitError::NotHeld { partition, maybe_written: false }),
-            None => outcome,
-        }
+        self.handle.commit_offsets(offsets).await
     }
 
-    /// Returns the group's committed offsets, also for partitions that other members own. The
-    /// result includes every commit that was acknowledged before this call.
-    ///
-    /// This method is cancel safe.
+    /// See [`ConsumerHandle::committed`].
     ///
     /// # Errors
     /// If the group's coordinator does not respond in time.
@@ -220,125 +229,94 @@ impl Consumer {
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
     ) -> Result<BTreeMap<TopicPartition, Option<CommittedOffset>>, Error> {
-        let partitions = partitions.into_iter().collect::<Vec<_>>();
-        if partitions.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let within = self.core.cluster.request_timeout();
-        Ok(self.core.calls.fetch(&partitions, within).await?.into_iter().collect())
+        self.handle.committed(partitions).await
     }
 
-    /// Moves this consumer's position in a partition. Records that you already marked as processed
-    /// are still committed, but records delivered before the seek can no longer be marked. The seek
-    /// itself does not change the committed offset. That offset advances only when you mark later
-    /// records.
-    ///
-    /// This method is cancel safe: the position changes only if it completes.
+    /// See [`ConsumerHandle::seek`].
     ///
     /// # Errors
-    /// [`Error::NotAssigned`] if the consumer does not own the partition, or another error if the
-    /// position cannot be looked up. [`Consumer::recv`] reports an offset that is out of range.
+    /// If the consumer does not own the partition, or the position cannot be looked up.
     pub async fn seek(&self, partition: &TopicPartition, to: Position) -> Result<(), Error> {
-        let not_assigned = || Error::NotAssigned { partition: partition.clone() };
-        let cursor = self.core.cursor(partition).ok_or_else(not_assigned)?;
-        let at = match to {
-            Position::Offset(offset) => OffsetAt::Offset(offset),
-            Position::Earliest => OffsetAt::Earliest,
-            Position::Latest => OffsetAt::Latest,
-            Position::Timestamp(time) => OffsetAt::Timestamp(time),
-        };
-        let offset = match at {
-            OffsetAt::Offset(offset) => offset,
-            at => {
-                let listed = self.core.admin().list_offsets([(partition.clone(), at)]).await;
-                let (_, listed) = listed.into_iter().next().ok_or_else(not_assigned)?;
-                listed?.offset
-            }
-        };
-        let cursor = self.core.restart(&cursor)?;
-        self.core.start_at(cursor, offset);
-        Ok(())
+        self.handle.seek(partition, to).await
     }
 
-    /// Pauses delivery from `partitions`. Fetched records stay buffered. Partitions that the
-    /// consumer does not own are ignored, and a partition that is lost and assigned again is no
-    /// longer paused.
+    /// See [`ConsumerHandle::pause`].
     pub fn pause(&self, partitions: impl IntoIterator<Item = TopicPartition>) {
-        self.set_paused(partitions, true);
+        self.handle.pause(partitions);
     }
 
     /// Resumes delivery from `partitions`.
     pub fn resume(&self, partitions: impl IntoIterator<Item = TopicPartition>) {
-        self.set_paused(partitions, false);
-    }
-
-    fn set_paused(&self, partitions: impl IntoIterator<Item = TopicPartition>, paused: bool) {
-        for partition in partitions {
-            if let Some(cursor) = self.core.cursor(&partition) {
-                cursor.pause(paused);
-            }
-        }
+        self.handle.resume(partitions);
     }
 
     /// Returns the paused partitions.
     #[must_use]
     pub fn paused(&self) -> Vec<TopicPartition> {
-        let owned = self.core.owned().into_iter().filter(|cursor| cursor.is_paused());
-        owned.map(|cursor| cursor.partition.clone()).collect()
+        self.handle.paused()
     }
 
-    /// Returns the partitions that this consumer owns.
+    /// See [`ConsumerHandle::assignment`].
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
-        self.core.owned().iter().map(|cursor| cursor.partition.clone()).collect()
+        self.handle.assignment()
     }
 
-    /// Returns the number of undelivered records in each owned partition.
+    /// Returns the lag in each owned partition.
     #[must_use]
     pub fn lag(&self) -> Vec<PartitionLag> {
-        let lag = |cursor: &Arc<Cursor>| PartitionLag {
-            partition: cursor.partition.clone(),
-            records: cursor.lag(),
-        };
-        self.core.owned().iter().map(lag).collect()
+        self.handle.lag()
     }
 
     /// Returns the position in each owned partition.
     #[must_use]
     pub fn positions(&self) -> Vec<ReadPosition> {
-        self.core.owned().iter().map(|cursor| cursor.position()).collect()
+        self.handle.positions()
     }
 
-    /// Stops delivery, calls the rebalance listener, commits the marked records and leaves the
-    /// group. A static member commits but stays in the group, see [`ConsumerBuilder::instance_id`].
+    /// Returns a handle, with which other tasks can use the consumer while this one receives.
+    #[must_use]
+    pub fn handle(&self) -> ConsumerHandle {
+        self.handle.clone()
+    }
+
+    /// Returns the consumer's health, lag, counters and events.
+    #[must_use]
+    pub fn monitor(&self) -> Monitor {
+        self.handle.monitor()
+    }
+
+    /// Stops delivery, calls the rebalance listener, waits for the records that are in use (see
+    /// [`ConsumerBuilder::drain_timeout`]), commits the marked ones and leaves the group.
+    /// A static member commits but stays in the group, see [`ConsumerBuilder::instance_id`].
     ///
     /// This method is cancel safe: closing continues in the background.
     ///
     /// # Errors
-    /// If the final commit fails, or the consumer cannot leave the group.
+    /// If the final commit or a callback fails, or the consumer cannot leave the group.
     pub async fn close(self) -> Result<(), CommitError> {
-        let (reply, closed) = oneshot::channel();
-        if self.close.send(reply).is_err() {
-            // A fatal error has already ended the consumer's group membership, so it has no
-            // partitions left to release.
-            return Ok(());
-        }
-        closed.await.unwrap_or(Ok(()))
-    }
-
-    pub(crate) fn handle(&self) -> ConsumerHandle {
-        ConsumerHandle(Arc::clone(&self.core))
+        let Self { handle: ConsumerHandle { core }, close, .. } = self;
+        drop(close);
+        // The application's callbacks get the rebalance timeout, and the rest is for the requests.
+        let after = core.config.rebalance_timeout + core.cluster.request_timeout() * 2;
+        let mut outcome = core.outcome.subscribe();
+        let ended = timeout(after, outcome.wait_for(Option::is_some)).await;
+        let timed_out = || {
+            CommitError::Leave(Box::new(Error::TimedOut { address: ANY_BROKER.to_owned(), after }))
+        };
+        ended.ok().and_then(|outcome| outcome.ok()?.clone()).unwrap_or_else(|| Err(timed_out()))
     }
 
     fn poll_recv(
         &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<ConsumerRecord>, ConsumeError>> {
-        self.core.record_poll();
+        self.handle.core.record_poll();
+        let now = ready!(self.slice.poll(cx));
         while let Some(cursor) = ready!(self.poll_ready(cx))? {
-            let (taken, over) = cursor.take();
-            if over {
-                self.current = None;
+            let (taken, over) = cursor.take(now);
+            if !over {
+                self.current = Some(cursor);
             }
             match taken {
                 Taken::Record(record) => return Poll::Ready(Ok(Some(record))),
@@ -354,17 +332,11 @@ impl Consumer {
         cx: &mut Context<'_>,
         max: usize,
     ) -> Poll<Result<Option<Vec<ConsumerRecord>>, ConsumeError>> {
-        self.core.record_poll();
-        let mut records = Vec::new();
+        self.handle.core.record_poll();
         while let Some(cursor) = ready!(self.poll_ready(cx))? {
-            let (failure, over) = cursor.take_many(max, &mut records);
-            if over {
-                self.current = None;
-            }
-            match failure {
-                Some(error) => return Poll::Ready(Err(error)),
-                None if !records.is_empty() => return Poll::Ready(Ok(Some(records))),
-                None => {}
+            let records = cursor.take_many(max)?;
+            if !records.is_empty() {
+                return Poll::Ready(Ok(Some(records)));
             }
         }
         Poll::Ready(Ok(None))
@@ -376,13 +348,13 @@ impl Consumer {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Arc<Cursor>>, ConsumeError>> {
         if self.current.is_none() && !self.ended {
-            match ready!(self.events.poll_recv(cx)) {
+            match ready!(self.slice.pass(self.events.poll_recv(cx))) {
                 Some(Event::Ready(cursor)) => self.current = Some(cursor),
                 Some(Event::Failed(error)) => return Poll::Ready(Err(error)),
                 Some(Event::Ended) | None => self.ended = true,
             }
         }
-        Poll::Ready(Ok(self.current.clone()))
+        Poll::Ready(Ok(self.current.take()))
     }
 }
 
@@ -397,7 +369,7 @@ impl Stream for Consumer {
 impl fmt::Debug for Consumer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Consumer")
-            .field("group", self.core.calls.group())
+            .field("group", self.handle.core.calls.group())
             .field("assignment", &self.assignment())
             .finish_non_exhaustive()
     }

@@ -13,6 +13,7 @@ use super::cursor::Cursor;
 use super::{CommitError, ConsumeError};
 use crate::admin::OffsetAt;
 use crate::cluster::{ANY_BROKER, Backoff};
+use crate::monitor::Stall;
 use crate::{Error, OffsetCommit};
 
 /// The timeout of one offset lookup. It is short so that a leaderless partition does not delay the
@@ -120,7 +121,10 @@ impl Core {
             return Ok(());
         }
         let items = cursors.iter().map(|cursor| (cursor.partition.clone(), at)).collect();
-        let listed = self.admin().list_offsets_within(items, LOOKUP_TIMEOUT).await;
+        let listed = self
+            .admin()
+            .list_offsets_within(items, LOOKUP_TIMEOUT + self.cluster.slack() * 2)
+            .await;
         let (group, mut commits) = (self.calls.group(), Vec::new());
         for (cursor, (partition, listed)) in cursors.into_iter().zip(listed) {
             match listed {
@@ -155,7 +159,8 @@ impl Core {
                 return;
             }
             let items = cursors.iter().map(|(cursor, _)| (cursor.partition.clone(), at)).collect();
-            let listed = admin.list_offsets_within(items, LOOKUP_TIMEOUT).await;
+            let listed =
+                admin.list_offsets_within(items, LOOKUP_TIMEOUT + self.cluster.slack() * 2).await;
             let (mut found, mut missing, mut problem) = (Vec::new(), Vec::new(), None);
             for ((cursor, after_seek), (_, listed)) in cursors.into_iter().zip(listed) {
                 match listed {
@@ -258,14 +263,19 @@ fn start_error(cursor: &Cursor, error: Error) -> ConsumeError {
 struct StartRetry {
     since: Instant,
     backoff: Backoff,
+    stall: Stall,
 }
 
 impl StartRetry {
     fn new() -> Self {
-        Self { since: Instant::now(), backoff: Backoff::long() }
+        Self { since: Instant::now(), backoff: Backoff::long(), stall: Stall::default() }
     }
 
     async fn pause(&mut self, core: &Core, cursors: &[Arc<Cursor>], error: Error) {
+        if let Some(cursor) = cursors.first() {
+            self.stall
+                .fail(&core.session.reporter, &cursor.partition, || core.cluster.explain(&error));
+        }
         if self.since.elapsed() >= core.config.fetch.unavailable_timeout {
             self.since = Instant::now();
             cursors.iter().for_each(|cursor| cursor.fail(start_error(cursor, error.clone())));

@@ -13,6 +13,7 @@ use super::core::Core;
 use super::cursor::Cursor;
 use super::event::{Event, Taken};
 use super::{ConsumeError, ConsumerRecord};
+use crate::callback::TimeSlice;
 
 /// Yields a [`PartitionStream`] for each assigned partition, and errors that affect the whole
 /// consumer. Ends when the consumer closes or fails fatally.
@@ -30,7 +31,9 @@ impl Stream for PartitionStreams {
         let this = self.get_mut();
         this.core.record_poll();
         Poll::Ready(match ready!(this.events.poll_recv(cx)) {
-            Some(Event::Ready(cursor)) => Some(Ok(PartitionStream { cursor })),
+            Some(Event::Ready(cursor)) => {
+                Some(Ok(PartitionStream { cursor, slice: TimeSlice::default() }))
+            }
             Some(Event::Failed(error)) => Some(Err(error)),
             Some(Event::Ended) | None => None,
         })
@@ -50,6 +53,7 @@ impl fmt::Debug for PartitionStreams {
 #[derive(Debug)]
 pub struct PartitionStream {
     cursor: Arc<Cursor>,
+    slice: TimeSlice,
 }
 
 impl PartitionStream {
@@ -64,10 +68,12 @@ impl Stream for PartitionStream {
     type Item = Result<ConsumerRecord, ConsumeError>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        match self.cursor.poll_take(cx) {
+        let this = self.get_mut();
+        let now = ready!(this.slice.poll(cx));
+        match this.cursor.poll_take(cx, now) {
             Taken::Record(record) => Poll::Ready(Some(Ok(record))),
             Taken::Failure(error) => Poll::Ready(Some(Err(error))),
-            Taken::Nothing => Poll::Pending,
+            Taken::Nothing => this.slice.pass(Poll::Pending),
             Taken::Ended => Poll::Ready(None),
         }
     }

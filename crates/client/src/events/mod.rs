@@ -29,7 +29,7 @@ pub use self::topic_view::TopicView;
 pub use self::trace::{Trace, TraceQuery, TracedEvent};
 
 /// An error from the application's code.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub type BoxError = crate::BoxError;
 
 tokio::task_local! {
     /// The record that the current handler is working on.

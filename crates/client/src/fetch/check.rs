@@ -1,80 +1,167 @@
 //! Validates fetched batches and decodes their records. This module does no I/O.
+//!
+//! Checksums and offsets are checked on arrival. Records are decompressed and decoded only on
+//! delivery, so the fetch buffer holds no more than the bytes that it counts.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use tidelog_types::batch::{self, Batch};
+use tidelog_types::batch::{self, Batch, BatchError, Records};
 use tidelog_types::{Offset, TopicPartition};
 
 use crate::{ReadError, ReadRecord};
 
-/// Validates the batches of one partition.
+/// The batches of one fetch response, as an iterator over their records. It ends after an error.
 #[derive(Debug)]
-pub(super) struct Checker<'a> {
-    pub(super) partition: &'a TopicPartition,
-    pub(super) address: &'a str,
-    pub(super) decompressed_bytes_max: usize,
-    /// The offset at which reading stops, if any. Fetched records at or after it are discarded.
-    pub(super) until: Option<Offset>,
+pub(crate) struct Fetched {
+    partition: TopicPartition,
+    address: Arc<str>,
+    decompressed_bytes_max: usize,
+    /// The first offset to deliver. Brokers send whole batches, which may start earlier.
+    next: Offset,
+    /// The offset at which reading stops, if any.
+    until: Option<Offset>,
+    batches: VecDeque<Batch>,
+    current: Option<Decoding>,
+    leader_epoch: i32,
 }
 
-impl Checker<'_> {
-    /// Appends the records of `batch` from offset `next` onwards to `records`, and returns the
-    /// offset after the batch.
+/// The batch whose records are being delivered.
+#[derive(Debug)]
+struct Decoding {
+    records: Records,
+    left: u32,
+    /// The offset that the next record must have, or `None` in a compacted batch.
+    expected: Option<Offset>,
+}
+
+impl Fetched {
+    pub(super) fn new(
+        partition: TopicPartition,
+        address: &str,
+        decompressed_bytes_max: usize,
+        next: Offset,
+        until: Option<Offset>,
+    ) -> Self {
+        let (address, batches) = (address.into(), VecDeque::new());
+        Self {
+            partition,
+            address,
+            decompressed_bytes_max,
+            next,
+            until,
+            batches,
+            current: None,
+            leader_epoch: -1,
+        }
+    }
+
+    /// Adds a batch, and returns the offset after it.
     ///
     /// The batch must cover offset `next`. Otherwise, the broker has skipped or repeated records,
-    /// and this fails. The batch may start before `next`, because brokers send whole batches. Those
-    /// earlier records are dropped. Offset gaps are allowed only inside a compacted batch, which
-    /// may even have no records left.
-    pub(super) fn take(
-        &self,
-        batch: Bytes,
-        next: Offset,
-        records: &mut Vec<ReadRecord>,
-    ) -> Result<Offset, ReadError> {
-        let corrupt = |source| ReadError::Corrupt {
-            partition: self.partition.clone(),
-            offset: next,
-            address: self.address.to_owned(),
-            source,
-        };
-        batch::verify_crc(&batch).map_err(corrupt)?;
-        let batch = Batch::new(batch).map_err(corrupt)?;
+    /// and this fails. Offset gaps are allowed only inside a compacted batch, which may even have no
+    /// records left.
+    pub(super) fn push(&mut self, batch: Bytes, next: Offset) -> Result<Offset, ReadError> {
+        let batch = batch::verify_crc(&batch).and_then(|()| Batch::new(batch));
+        let batch = batch.map_err(|source| self.corrupt(next, source))?;
         let info = batch.info();
         if info.base_offset > next || info.next_offset() <= next {
             return Err(self.gap(next, info.base_offset));
         }
+        let held = batch.view().records_held();
+        if held > info.count {
+            return Err(self.gap(info.base_offset.plus(held.into()), info.next_offset()));
+        }
         // Control records use up offsets, but are not delivered to the application.
-        if batch.view().is_control() {
-            return Ok(info.next_offset());
-        }
-        let is_compacted = batch.view().records_held() < info.count;
-        let mut expected = info.base_offset;
-        for record in batch.records(self.decompressed_bytes_max).map_err(corrupt)? {
-            let record = record.map_err(corrupt)?;
-            if record.offset != expected && !is_compacted {
-                return Err(self.gap(expected, record.offset));
-            }
-            expected = record.offset.next();
-            if record.offset < next || self.until.is_some_and(|until| record.offset >= until) {
-                continue;
-            }
-            records.push(ReadRecord {
-                topic: self.partition.topic.clone(),
-                partition: self.partition.partition,
-                offset: record.offset,
-                timestamp: record.timestamp,
-                key: record.key,
-                value: record.value,
-                headers: record.headers,
-            });
-        }
-        if expected != info.next_offset() && !is_compacted {
-            return Err(self.gap(expected, info.next_offset()));
+        if !batch.view().is_control() && held > 0 {
+            self.batches.push_back(batch);
         }
         Ok(info.next_offset())
     }
 
+    /// Returns whether no record is left. If not, the rest may still be outside the range to read.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.batches.is_empty() && self.current.is_none()
+    }
+
+    /// The lowest offset that the next record can have.
+    pub(crate) const fn first_offset(&self) -> Offset {
+        self.next
+    }
+
+    /// The leader epoch of the last record that was returned.
+    pub(crate) const fn leader_epoch(&self) -> i32 {
+        self.leader_epoch
+    }
+
+    fn decode(&mut self) -> Result<Option<ReadRecord>, ReadError> {
+        while let Some(record) = self.decode_any()? {
+            if record.offset >= self.next && self.until.is_none_or(|until| record.offset < until) {
+                self.next = record.offset.next();
+                let batch::Record { offset, timestamp, key, value, headers } = record;
+                let TopicPartition { topic, partition } = self.partition.clone();
+                return Ok(Some(ReadRecord {
+                    topic,
+                    partition,
+                    offset,
+                    timestamp,
+                    key,
+                    value,
+                    headers,
+                }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn decode_any(&mut self) -> Result<Option<batch::Record>, ReadError> {
+        if self.current.is_none() {
+            self.current = self.batches.pop_front().map(|batch| self.open(&batch)).transpose()?;
+        }
+        let Some(current) = &mut self.current else { return Ok(None) };
+        let mut record = current.records.next().expect("the batch has a record left");
+        let expected = current.expected;
+        (current.left, current.expected) = (current.left - 1, expected.map(Offset::next));
+        if current.left == 0 {
+            // Bytes behind the last record are an error too.
+            record = current.records.next().unwrap_or(record);
+            self.current = None;
+        }
+        let record = record.map_err(|source| self.corrupt(self.next, source))?;
+        match expected.filter(|expected| *expected != record.offset) {
+            Some(expected) => Err(self.gap(expected, record.offset)),
+            None => Ok(Some(record)),
+        }
+    }
+
+    fn open(&mut self, batch: &Batch) -> Result<Decoding, ReadError> {
+        let records = batch.records(self.decompressed_bytes_max);
+        let records = records.map_err(|source| self.corrupt(self.next, source))?;
+        let (info, left) = (batch.info(), batch.view().records_held());
+        self.leader_epoch = batch.view().leader_epoch();
+        Ok(Decoding { records, left, expected: (left == info.count).then_some(info.base_offset) })
+    }
+
+    fn corrupt(&self, offset: Offset, source: BatchError) -> ReadError {
+        let (partition, address) = (self.partition.clone(), self.address.to_string());
+        ReadError::Corrupt { partition, offset, address, source }
+    }
+
     pub(super) fn gap(&self, expected: Offset, found: Offset) -> ReadError {
         ReadError::Gap { partition: self.partition.clone(), expected, found }
+    }
+}
+
+impl Iterator for Fetched {
+    type Item = Result<ReadRecord, ReadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let decoded = self.decode();
+        if decoded.is_err() {
+            (self.batches, self.current) = (VecDeque::new(), None);
+        }
+        decoded.transpose()
     }
 }
 
@@ -98,12 +185,10 @@ mod tests {
     fn take(batch: Bytes, next: u64, until: Option<u64>) -> Result<(u64, Vec<u64>), ReadError> {
         let partition =
             TopicPartition { topic: TopicName::new("t").unwrap(), partition: PartitionId(0) };
-        let until = until.map(Offset);
-        let (partition, address) = (&partition, "b:1");
-        let checker = Checker { partition, address, decompressed_bytes_max: 1 << 20, until };
-        let mut records = Vec::new();
-        let next = checker.take(batch, Offset(next), &mut records)?;
-        Ok((next.0, records.iter().map(|record| record.offset.0).collect()))
+        let mut fetched = Fetched::new(partition, "b:1", 1 << 20, Offset(next), until.map(Offset));
+        let next = fetched.push(batch, Offset(next))?;
+        let offsets = fetched.map(|record| Ok(record?.offset.0)).collect::<Result<_, ReadError>>();
+        Ok((next.0, offsets?))
     }
 
     #[test]

@@ -25,11 +25,13 @@ use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
 
+pub(crate) use check::Fetched;
 pub(crate) use fetcher::Fetcher;
 
 use self::connections::Connections;
 use crate::cluster::Cluster;
-use crate::{ReadError, ReadRecord, Until};
+use crate::monitor::Reporter;
+use crate::{OutOfRange, ReadError, Until};
 
 /// The lower and upper bounds on one partition's share of the fetch buffer.
 const CREDIT_BYTES_MIN: usize = 64 << 10;
@@ -54,6 +56,7 @@ impl From<Offset> for FetchPosition {
 pub(crate) struct FetchConfig {
     pub(crate) until: Until,
     pub(crate) isolation: Isolation,
+    pub(crate) out_of_range: OutOfRange,
     pub(crate) max_wait: Duration,
     pub(crate) min_bytes: u32,
     pub(crate) max_bytes: u32,
@@ -68,6 +71,7 @@ impl Default for FetchConfig {
         Self {
             until: Until::Never,
             isolation: Isolation::default(),
+            out_of_range: OutOfRange::Error,
             max_wait: Duration::from_millis(500),
             min_bytes: 1,
             max_bytes: 1 << 20,
@@ -83,12 +87,13 @@ impl Default for FetchConfig {
 pub(crate) struct Source {
     cluster: Arc<Cluster>,
     config: FetchConfig,
+    reporter: Arc<Reporter>,
     connections: Connections,
 }
 
 impl Source {
-    pub(crate) fn new(cluster: Arc<Cluster>, config: FetchConfig) -> Self {
-        Self { cluster, config, connections: Connections::default() }
+    pub(crate) fn new(cluster: Arc<Cluster>, config: FetchConfig, reporter: Arc<Reporter>) -> Self {
+        Self { cluster, config, reporter, connections: Connections::default() }
     }
 }
 
@@ -98,7 +103,7 @@ pub(crate) trait Sink: Send {
     fn put(&self, chunk: Chunk);
 
     /// Receives the high watermark and the fetch position from a response without records.
-    fn advance(&self, _high_watermark: Offset, _next: FetchPosition) {}
+    fn advance(&self, high_watermark: Offset, next: FetchPosition);
 }
 
 /// The records of one fetch response, or the error that stopped the fetcher.
@@ -107,7 +112,7 @@ pub(crate) struct Chunk {
     pub(crate) high_watermark: Offset,
     /// The position after these records, and after any compacted offsets that follow them.
     pub(crate) next: FetchPosition,
-    pub(crate) records: Result<Vec<ReadRecord>, ReadError>,
+    pub(crate) records: Result<Fetched, ReadError>,
     pub(crate) read: Reservation,
 }
 
@@ -121,12 +126,6 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Returns an empty reservation.
-    #[cfg(test)]
-    pub(crate) fn none(partition: TopicPartition) -> Self {
-        Self { bytes: 0, partition, consumed: Arc::default() }
-    }
-
     pub(crate) fn partition(&self) -> &TopicPartition {
         &self.partition
     }

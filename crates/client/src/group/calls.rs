@@ -1,7 +1,7 @@
 //! Requests to the group service. Any broker accepts them and forwards them to the coordinator.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tidelog_proto::v1;
@@ -45,17 +45,23 @@ impl GroupClient {
     }
 
     /// Sends a heartbeat. The coordinator may delay its response for up to the request's
-    /// `max_wait_ms`, while it waits for the assignment to change.
+    /// `max_wait_ms`, while it waits for the assignment to change. Also returns when the successful
+    /// attempt was sent.
     pub(crate) async fn heartbeat(
         &self,
         request: v1::HeartbeatRequest,
         grace: Duration,
-    ) -> Result<v1::HeartbeatResponse, Error> {
+    ) -> Result<(v1::HeartbeatResponse, Instant), Error> {
         let per_broker = Duration::from_millis(request.max_wait_ms.into()) + grace;
-        let timeouts = Timeouts { per_broker, total: per_broker * 2 };
+        let timeouts = Timeouts { per_broker, total: (per_broker + self.cluster.slack()) * 2 };
+        let is_retry = AtomicBool::new(false);
         let call = |channel| {
-            let request = request.clone();
-            async move { client(channel).heartbeat(request).await }
+            // After a failed attempt, the session may be about to expire, so don't wait.
+            let max_wait_ms =
+                if is_retry.swap(true, Ordering::Relaxed) { 0 } else { request.max_wait_ms };
+            let (request, sent) =
+                (v1::HeartbeatRequest { max_wait_ms, ..request.clone() }, Instant::now());
+            async move { Ok(client(channel).heartbeat(request).await?.map(|response| (response, sent))) }
         };
         self.cluster.request_in_turn(&self.preferred, timeouts, call).await
     }

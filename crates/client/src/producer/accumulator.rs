@@ -9,6 +9,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::completion::{Completion, Delivery, Written};
+use super::ledger::Ledger;
 use super::linger::Linger;
 use super::{ProduceError, ProduceFailure, Record};
 
@@ -29,6 +30,8 @@ pub(super) struct Promise {
     /// The index of this batch's first record in the larger batch that it was split from, or 0 if
     /// it was not split.
     first: u32,
+    records: u32,
+    ledger: Arc<Ledger>,
     is_completed: bool,
     /// Whether the batch may have been written to the log. If the producer abandons the batch
     /// without setting a result, each record fails with an error that carries this flag.
@@ -38,8 +41,21 @@ pub(super) struct Promise {
 
 impl Promise {
     pub(super) fn complete(mut self, outcome: Result<Written, ProduceError>) {
+        self.resolve(outcome);
+    }
+
+    fn resolve(&mut self, outcome: Result<Written, ProduceError>) {
         self.is_completed = true;
+        match &outcome {
+            Ok(_) => self.ledger.reporter.count_records(self.records.into()),
+            Err(error) => self.ledger.fail(&self.completion, self.records, error),
+        }
         self.completion.complete(self.first, outcome);
+    }
+
+    /// Returns into how many pieces the original batch has been split.
+    pub(super) fn pieces(&self) -> u32 {
+        self.completion.pieces()
     }
 
     /// Splits the promise when its batch is split. Returns the promise for the records from index
@@ -50,6 +66,8 @@ impl Promise {
         Self {
             completion: Arc::clone(&self.completion),
             first: self.first + at,
+            records: std::mem::replace(&mut self.records, at) - at,
+            ledger: Arc::clone(&self.ledger),
             is_completed: false,
             maybe_written: self.maybe_written,
             permit: self.permit.split(half).expect("half of the permits are available"),
@@ -61,7 +79,7 @@ impl Drop for Promise {
     fn drop(&mut self) {
         if !self.is_completed {
             let error = ProduceError::new(ProduceFailure::Closed, self.maybe_written);
-            self.completion.complete(self.first, Err(error));
+            self.resolve(Err(error));
         }
     }
 }
@@ -98,6 +116,7 @@ pub(super) struct Accumulator {
     partition: PartitionId,
     batch_bytes_max: usize,
     linger: Arc<Linger>,
+    ledger: Arc<Ledger>,
     /// The number of bytes to allocate for the next batch at first. It is the previous batch's
     /// size, so that partitions with little traffic use little memory.
     capacity: usize,
@@ -114,12 +133,14 @@ impl Accumulator {
         partition: PartitionId,
         batch_bytes_max: usize,
         linger: Arc<Linger>,
+        ledger: Arc<Ledger>,
     ) -> Self {
         Self {
             topic,
             partition,
             batch_bytes_max,
             linger,
+            ledger,
             capacity: 1024,
             open: None,
             closed: VecDeque::new(),
@@ -166,6 +187,8 @@ impl Accumulator {
             let index = open.builder.count();
             open.builder.push(&record).map_err(encode)?;
             open.promise.permit.merge(permit);
+            open.promise.records = index + 1;
+            open.promise.completion.set_records(index + 1);
             return Ok((Delivery::new(Arc::clone(&open.promise.completion), index), change));
         }
         let mut builder = batch::Builder::with_capacity(self.capacity);
@@ -174,6 +197,8 @@ impl Accumulator {
         let promise = Promise {
             completion: Arc::clone(&completion),
             first: 0,
+            records: 1,
+            ledger: Arc::clone(&self.ledger),
             is_completed: false,
             maybe_written: false,
             permit,

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
+use tidelog_types::{Offset, PartitionId, Timestamp, TopicName, TopicPartition};
 
-use super::{ProduceError, RecordMetadata};
+use super::{ProduceError, Record, RecordMetadata};
 
 /// The base offset and append time of an acknowledged batch.
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +34,9 @@ struct Part {
 pub(super) struct Completion {
     topic: TopicName,
     partition: PartitionId,
+    records: AtomicU32,
+    /// The failed records whose error the application has not taken from their deliveries.
+    unseen: AtomicU32,
     outcome: OnceLock<Vec<Part>>,
     unfinished: Mutex<Unfinished>,
     waiting: Mutex<Vec<Waker>>,
@@ -49,7 +53,42 @@ impl Completion {
     pub(super) fn new(topic: TopicName, partition: PartitionId) -> Arc<Self> {
         let unfinished = Mutex::new(Unfinished { left: 1, done: Vec::with_capacity(1) });
         let (outcome, waiting) = (OnceLock::new(), Mutex::default());
-        Arc::new(Self { topic, partition, outcome, unfinished, waiting })
+        let (records, unseen) = (AtomicU32::new(1), AtomicU32::new(0));
+        Arc::new(Self { topic, partition, records, unseen, outcome, unfinished, waiting })
+    }
+
+    pub(super) fn topic_partition(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), self.partition)
+    }
+
+    pub(super) fn records(&self) -> u32 {
+        self.records.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_records(&self, records: u32) {
+        self.records.store(records, Ordering::Relaxed);
+    }
+
+    pub(super) fn add_unseen(&self, records: u32) {
+        self.unseen.fetch_add(records, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_unseen(&self) -> bool {
+        self.unseen.load(Ordering::Relaxed) > 0
+    }
+
+    pub(super) fn pieces(&self) -> u32 {
+        let unfinished = self.unfinished.locked();
+        unfinished.left + unfinished.done.len() as u32
+    }
+
+    /// Waits for the result, without counting it as seen by the application.
+    pub(super) async fn finished(&self) {
+        let mut slot = None;
+        std::future::poll_fn(|cx| {
+            self.poll(&mut slot, cx).map_or(Poll::Pending, |_| Poll::Ready(()))
+        })
+        .await;
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -112,7 +151,8 @@ impl Completion {
 
 /// A future that resolves when an enqueued record is acknowledged or has failed.
 ///
-/// Dropping it does not cancel the write. Polling it after it has resolved returns the same result
+/// Dropping it does not cancel the write: [`Producer::flush`](super::Producer::flush) then reports a
+/// failure. Polling it after it has resolved returns the same result
 /// again.
 #[must_use = "the record is sent regardless: await this to learn whether it was written"]
 pub struct Delivery {
@@ -120,11 +160,18 @@ pub struct Delivery {
     /// The record's index in its batch.
     index: u32,
     slot: Option<usize>,
+    is_seen: AtomicBool,
+    /// The record, if it is to be returned with an error.
+    record: Option<Arc<Record>>,
 }
 
 impl Delivery {
     pub(super) fn new(completion: Arc<Completion>, index: u32) -> Self {
-        Self { completion, index, slot: None }
+        Self { completion, index, slot: None, is_seen: AtomicBool::new(false), record: None }
+    }
+
+    pub(super) fn returning(self, record: Record) -> Self {
+        Self { record: Some(Arc::new(record)), ..self }
     }
 
     /// Returns the result of the record's batch, if this record opened the batch.
@@ -153,13 +200,22 @@ impl Delivery {
     fn of_record(&self, parts: &[Part]) -> Result<RecordMetadata, ProduceError> {
         let parts = parts.iter().filter(|part| part.first <= self.index);
         let part = parts.max_by_key(|part| part.first).expect("the first part starts at index 0");
-        let written = part.outcome.as_ref().map_err(Clone::clone)?;
+        let written = part.outcome.as_ref().map_err(|error| self.see(error))?;
         Ok(RecordMetadata {
             topic: self.completion.topic.clone(),
             partition: self.completion.partition,
             offset: written.base_offset.plus((self.index - part.first).into()),
             append_time: written.append_time,
         })
+    }
+
+    fn see(&self, error: &ProduceError) -> ProduceError {
+        if !self.is_seen.swap(true, Ordering::Relaxed) {
+            let unseen = &self.completion.unseen;
+            let _ = unseen
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
+        }
+        error.clone().with_record(self.record.clone())
     }
 }
 

@@ -9,6 +9,7 @@ use tidelog_types::batch::Codec;
 use super::{Core, Murmur2, Partitioner, Producer, TransactionalProducer, new_identity};
 use crate::Error;
 use crate::cluster::Cluster;
+use crate::monitor::EventKind;
 use crate::settings::{FOREVER, invalid, millis, size};
 
 /// The most batches in flight per partition. To detect duplicates, a partition's leader remembers
@@ -49,6 +50,7 @@ pub(super) struct Config {
     pub(super) in_flight_max: usize,
     pub(super) compression: Compression,
     pub(super) partitioner: Arc<dyn Partitioner>,
+    pub(super) returns_records: bool,
 }
 
 impl Default for Config {
@@ -65,6 +67,7 @@ impl Default for Config {
             in_flight_max: IN_FLIGHT_MAX,
             compression: Compression::None,
             partitioner: Arc::new(Murmur2),
+            returns_records: false,
         }
     }
 }
@@ -213,6 +216,14 @@ impl ProducerBuilder {
         self
     }
 
+    /// Makes the error of a [`Delivery`](super::Delivery) include its record, see
+    /// [`ProduceError::record`](super::ProduceError::record). Each delivery then keeps its record in
+    /// memory, which `buffer_bytes` does not count.
+    pub fn return_failed_records(mut self, returns: bool) -> Self {
+        self.config.returns_records = returns;
+        self
+    }
+
     /// Sets an option by its Kafka name: `linger.ms`, `batch.size`, `max.request.size`,
     /// `buffer.memory`, `max.block.ms`, `delivery.timeout.ms`, `request.timeout.ms`, `transaction.timeout.ms`,
     /// `max.in.flight.requests.per.connection` or `compression.type`. It also accepts `acks=all`
@@ -270,7 +281,14 @@ impl ProducerBuilder {
     pub async fn build(self) -> Result<Producer, Error> {
         self.check()?;
         let identity = new_identity(&self.cluster).await?;
-        Ok(Producer::new(Core::start(self.cluster, self.config, identity, None)))
+        let reporter = self.cluster.reporter().component("producer");
+        if !self.config.transaction_timeout.is_zero() {
+            reporter.report(
+                EventKind::SettingIgnored,
+                "transaction.timeout.ms needs build_transactional",
+            );
+        }
+        Ok(Producer::new(Core::start(self.cluster, self.config, identity, None, reporter)))
     }
 
     /// Validates the settings, and starts a producer that takes over `transactional_id`. This fences

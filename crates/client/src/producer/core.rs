@@ -13,6 +13,7 @@ use tracing::debug;
 
 use super::completion::Completion;
 use super::config::Config;
+use super::ledger::Ledger;
 use super::linger::Linger;
 use super::link::Links;
 use super::topic::{AppendError, Topic};
@@ -21,6 +22,7 @@ use super::window::Identity;
 use super::{Delivery, ProduceError, ProduceFailure, Record, prepare, sender};
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Cluster, TopicMetadata};
+use crate::monitor::Reporter;
 
 /// The state shared by a producer's clones and tasks.
 pub(super) struct Core {
@@ -29,7 +31,10 @@ pub(super) struct Core {
     pub(super) links: Links,
     pub(super) linger: Arc<Linger>,
     pub(super) turns: sender::Turns,
+    pub(super) ledger: Arc<Ledger>,
     pub(super) identity: Identity,
+    /// The cluster that has issued `identity`.
+    cluster_id: String,
     /// The current transaction, if the producer is transactional. Its identity replaces `identity`.
     pub(super) scope: Option<Scope>,
     pub(super) buffer: Arc<Semaphore>,
@@ -51,12 +56,15 @@ impl Core {
         config: Config,
         identity: Identity,
         scope: Option<Scope>,
+        reporter: Arc<Reporter>,
     ) -> Arc<Self> {
         let core = Arc::new(Self {
             links: Links::default(),
             linger: Arc::new(Linger::new(config.linger)),
             turns: sender::Turns::default(),
+            ledger: Arc::new(Ledger::new(reporter, scope.is_some())),
             identity,
+            cluster_id: cluster.id(),
             scope,
             buffer: Arc::new(Semaphore::new(config.buffer_bytes)),
             topics: RwLock::default(),
@@ -69,7 +77,20 @@ impl Core {
             config,
         });
         core.tasks.locked().spawn(Self::refresh_periodically(Arc::clone(&core)));
+        core.ledger.reporter.measure_lag(Arc::downgrade(&core), Self::unfinished_records);
         core
+    }
+
+    fn unfinished_records(&self) -> u64 {
+        self.topics.read_locked().values().map(|topic| topic.unfinished_records()).sum()
+    }
+
+    /// Rejects all further records, because a sender task has ended unexpectedly.
+    pub(super) fn abandon(&self) {
+        if !self.closed.swap(true, Ordering::AcqRel) {
+            self.ledger.reporter.fail(Error::TaskEnded);
+            self.buffer.close();
+        }
     }
 
     /// Periodically refreshes the metadata of all topics, to discover new partitions.
@@ -177,7 +198,7 @@ impl Core {
 
     pub(super) fn append(
         &self,
-        record: Record,
+        record: &Record,
         space: OwnedSemaphorePermit,
     ) -> Result<Delivery, AppendError> {
         let name = match &record.topic {
@@ -186,8 +207,8 @@ impl Core {
         };
         let topic = self.topics.read_locked().get(name).cloned();
         match topic {
-            Some(topic) => topic.append(self, &record, space),
-            None => Err(AppendError::UnknownTopic(name.clone(), Box::new(record), space)),
+            Some(topic) => topic.append(self, record, space),
+            None => Err(AppendError::UnknownTopic(name.clone(), space)),
         }
     }
 
@@ -195,8 +216,10 @@ impl Core {
     pub(super) async fn load_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), ProduceError> {
         let metadata = self.cluster.topic(name).await;
         let metadata = metadata.map_err(|error| ProduceError::new(error, false))?;
-        let identity = if self.known.locked().contains(name) {
+        let identity = if self.known.locked().contains(name) || self.cluster_id != self.cluster.id()
+        {
             // The producer has loaded this topic before, and its sequence numbers now restart at 0.
+            // Or the client has switched clusters, and another producer may have the same id there.
             // Get a new producer id, or the broker would discard the new batches as duplicates.
             if self.scope.is_some() {
                 // The producer cannot change its id within a transaction, so the transaction must
@@ -286,6 +309,9 @@ impl Core {
         let closed = ProduceError::new(ProduceFailure::Closed, false);
         topics.values().for_each(|topic| topic.end(&closed));
         self.links.close();
+        if self.scope.is_none() {
+            self.ledger.reporter.stop();
+        }
     }
 }
 

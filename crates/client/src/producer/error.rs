@@ -13,9 +13,10 @@ use crate::Error;
 
 /// A write that failed, or whose outcome is unknown. Clones are cheap, and all records of a batch
 /// share one error.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ProduceError {
     inner: Arc<Inner>,
+    record: Option<Arc<Record>>,
 }
 
 #[derive(Debug)]
@@ -70,11 +71,39 @@ pub enum ProduceFailure {
     /// The producer was closed or dropped.
     #[error("the producer is closed")]
     Closed,
+    /// The broker rejected so many records of the batch that the producer stopped singling them out.
+    /// This record was not written, and may be valid.
+    #[error("the record shares a batch with too many invalid records")]
+    BatchRejected(#[source] Error),
 }
 
 impl ProduceError {
     pub(super) fn new(reason: impl Into<ProduceFailure>, maybe_written: bool) -> Self {
-        Self { inner: Arc::new(Inner { reason: reason.into(), maybe_written }) }
+        Self { inner: Arc::new(Inner { reason: reason.into(), maybe_written }), record: None }
+    }
+
+    pub(super) fn with_record(self, record: Option<Arc<Record>>) -> Self {
+        Self { record, ..self }
+    }
+
+    /// Returns the record that has failed, so that you can send it again or store it elsewhere.
+    ///
+    /// The errors of `send`, `enqueue` and `try_enqueue` have it. Those of a
+    /// [`Delivery`](super::Delivery) have it with
+    /// [`return_failed_records`](super::ProducerBuilder::return_failed_records).
+    ///
+    /// ```no_run
+    /// # async fn example(producer: tidelog_client::Producer, record: tidelog_client::Record) {
+    /// if let Err(error) = producer.send(record).await
+    ///     && let Some(record) = error.record()
+    /// {
+    ///     eprintln!("cannot send the key {:?}: {error}", record.get_key());
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn record(&self) -> Option<&Record> {
+        self.record.as_deref()
     }
 
     /// Returns the cause.
@@ -92,6 +121,7 @@ impl ProduceError {
             ProduceFailure::Client(error) => error.is_retriable(),
             ProduceFailure::TimedOut { .. }
             | ProduceFailure::BufferFull { .. }
+            | ProduceFailure::BatchRejected(_)
             | ProduceFailure::SequenceLost(_) => true,
             ProduceFailure::TooLarge { .. }
             | ProduceFailure::Encode(_)
@@ -120,7 +150,9 @@ impl ProduceError {
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match &self.inner.reason {
-            ProduceFailure::Client(error) | ProduceFailure::SequenceLost(error) => error.code(),
+            ProduceFailure::Client(error)
+            | ProduceFailure::SequenceLost(error)
+            | ProduceFailure::BatchRejected(error) => error.code(),
             ProduceFailure::Encode(error) => Some(error.error_code()),
             ProduceFailure::TooLarge { .. } => Some(ErrorCode::MessageTooLarge),
             _ => None,
@@ -142,6 +174,13 @@ impl ProduceError {
             (false, true) => Kind::Retry,
             (false, false) => Kind::Invalid,
         }
+    }
+}
+
+/// Leaves out the record, whose contents don't belong in a log.
+impl fmt::Debug for ProduceError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProduceError").field("inner", &self.inner).finish()
     }
 }
 

@@ -11,7 +11,7 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::completion::Written;
@@ -39,6 +39,7 @@ enum State {
 /// One produce stream. Dropping the link closes the stream.
 pub(super) struct Link {
     address: String,
+    pub(super) channel: Channel,
     shared: Arc<Shared>,
     // This unbounded channel cannot grow without limit, because every queued batch counts against
     // the producer's buffer size.
@@ -64,9 +65,9 @@ impl Link {
         let (state, waiting) = (watch::Sender::new(State::Opening), Mutex::default());
         let (last_response, last_probe) = (Mutex::new(Instant::now()), Mutex::default());
         let shared = Arc::new(Shared { state, waiting, last_response, last_probe });
-        let run = run(Arc::clone(&shared), address.to_owned(), channel, outgoing);
+        let run = run(Arc::clone(&shared), address.to_owned(), channel.clone(), outgoing);
         let task = tokio::spawn(run).abort_handle();
-        Ok(Arc::new(Self { address: address.to_owned(), shared, requests, task }))
+        Ok(Arc::new(Self { address: address.to_owned(), channel, shared, requests, task }))
     }
 
     pub(super) fn address(&self) -> &str {
@@ -194,10 +195,9 @@ async fn run_stream(
     outgoing: mpsc::UnboundedReceiver<ProduceRequest>,
 ) -> Result<(), Error> {
     let requests = UnboundedReceiverStream::new(outgoing);
-    let opened = timeout(OPEN_TIMEOUT, PRODUCE.call(channel, requests, BATCH_MESSAGE_BYTES_MAX));
+    let opened = PRODUCE.call(channel.clone(), requests, BATCH_MESSAGE_BYTES_MAX);
     let ended = |status| Error::from_status(address, &status);
-    let timed_out = |_| Error::TimedOut { address: address.to_owned(), after: OPEN_TIMEOUT };
-    let mut responses = opened.await.map_err(timed_out)?.map_err(ended)?;
+    let mut responses = channel.wait(OPEN_TIMEOUT, opened).await?.map_err(ended)?;
     shared.state.send_replace(State::Open);
     while let Some(response) = responses.message().await.map_err(ended)? {
         shared.on_response(address, response)?;

@@ -20,12 +20,14 @@ mod completion;
 mod config;
 mod core;
 mod error;
+mod ledger;
 mod linger;
 mod link;
 mod partitioner;
 mod prepare;
 mod record;
 mod sender;
+mod sink;
 mod split;
 mod topic;
 mod transaction;
@@ -45,11 +47,13 @@ pub use config::{Compression, ProducerBuilder};
 pub use error::{ProduceError, ProduceFailure, TryEnqueueError};
 pub use partitioner::{Murmur2, Partitioner, murmur2};
 pub use record::{IntoTopicName, Record, RecordMetadata};
+pub use sink::ProducerSink;
 pub use transaction::{AbortCause, Recovery, Transaction, TransactionError, TransactionalProducer};
 pub(crate) use transaction::{TransactionClient, client as transaction_client};
 
 use self::core::{Core, new_identity};
 use self::topic::AppendError;
+use crate::monitor::Monitor;
 use crate::{Error, trace};
 
 /// Writes records to topics. Clones are cheap, and share one buffer and one producer id.
@@ -59,7 +63,7 @@ use crate::{Error, trace};
 /// enqueued. By default, an acknowledgement means that a quorum of replicas has the record on disk.
 ///
 /// If the last clone is dropped without [`Producer::close`], unacknowledged records are abandoned
-/// and their deliveries fail with [`ProduceFailure::Closed`].
+/// with a warning, and their deliveries fail with [`ProduceFailure::Closed`].
 #[derive(Clone)]
 pub struct Producer {
     handle: Arc<Handle>,
@@ -67,6 +71,13 @@ pub struct Producer {
 
 impl Producer {
     /// Writes `record` and waits for its acknowledgement.
+    ///
+    /// ```no_run
+    /// # async fn example(producer: tidelog_client::Producer) -> Result<(), tidelog_client::ProduceError> {
+    /// let written = producer.send(tidelog_client::Record::to("orders").key("c42").value("tea")).await?;
+    /// println!("offset {}", written.offset);
+    /// # Ok(()) }
+    /// ```
     ///
     /// This method is not cancel safe: if the future is dropped after the record was enqueued, the
     /// record is still sent but its outcome is lost. Use [`ProducerBuilder::delivery_timeout`] to
@@ -77,11 +88,25 @@ impl Producer {
     /// the log.
     pub async fn send(&self, record: Record) -> Result<RecordMetadata, ProduceError> {
         let span = trace::send(&record);
-        async { self.enqueue(record).await?.await }.instrument(span).await
+        let send = async {
+            let record = record.traced();
+            let written = async { self.append(&record).await?.await }.await;
+            written.map_err(|error| error.with_record(Some(Arc::new(record))))
+        };
+        send.instrument(span).await
     }
 
     /// Adds `record` to the buffer, and returns a future for its outcome. Waits if the buffer is
     /// full or the topic's metadata is not loaded yet.
+    ///
+    /// ```no_run
+    /// # async fn example(producer: tidelog_client::Producer) -> Result<(), tidelog_client::ProduceError> {
+    /// for line in ["one", "two"] {
+    ///     drop(producer.enqueue(tidelog_client::Record::to("lines").value(line)).await?);
+    /// }
+    /// producer.flush().await?; // fails if either record has failed
+    /// # Ok(()) }
+    /// ```
     ///
     /// This method is cancel safe: if the future is dropped, the record is not enqueued.
     ///
@@ -89,32 +114,46 @@ impl Producer {
     /// If the record is invalid, the topic does not exist, or the buffer timeout expires. The
     /// record is not written in these cases.
     pub async fn enqueue(&self, record: Record) -> Result<Delivery, ProduceError> {
-        let mut record = record.traced();
-        let mut permit = None;
+        let record = record.traced();
+        let enqueued = self.append(&record).await;
+        self.hand_over(enqueued, record)
+    }
+
+    async fn append(&self, record: &Record) -> Result<Delivery, ProduceError> {
+        let mut space = self.core().reserve(record).await?;
         let mut renewed = false;
         loop {
-            let space = match permit.take() {
-                Some(space) => space,
-                None => self.core().reserve(&record).await?,
-            };
-            match self.core().append(record, space) {
+            space = match self.core().append(record, space) {
                 Ok(delivery) => return Ok(delivery),
                 Err(AppendError::Rejected(error)) => return Err(error),
-                Err(AppendError::UnknownTopic(name, back, space)) => {
+                Err(AppendError::UnknownTopic(name, space)) => {
                     self.core().load_topic(&name).await?;
-                    (record, permit) = (*back, Some(space));
+                    space
                 }
-                Err(AppendError::UnknownPartition(error, ..)) if renewed => {
+                Err(AppendError::UnknownPartition(error, _)) if renewed => {
                     return Err(ProduceError::new(error, false));
                 }
-                Err(AppendError::UnknownPartition(error, back, space)) => {
+                Err(AppendError::UnknownPartition(error, space)) => {
                     if let Error::UnknownPartition { topic, partition, .. } = error {
                         self.core().discover_partition(&TopicPartition { topic, partition }).await;
                     }
                     renewed = true;
-                    (record, permit) = (*back, Some(space));
+                    space
                 }
-            }
+            };
+        }
+    }
+
+    /// Gives `record` to its error, or to its delivery if that is to return it.
+    fn hand_over(
+        &self,
+        enqueued: Result<Delivery, ProduceError>,
+        record: Record,
+    ) -> Result<Delivery, ProduceError> {
+        match enqueued {
+            Ok(delivery) if self.core().config.returns_records => Ok(delivery.returning(record)),
+            Ok(delivery) => Ok(delivery),
+            Err(error) => Err(error.with_record(Some(Arc::new(record)))),
         }
     }
 
@@ -125,15 +164,22 @@ impl Producer {
     /// yet.
     pub fn try_enqueue(&self, record: Record) -> Result<Delivery, TryEnqueueError> {
         let record = record.traced();
-        let bytes = self.core().check(&record)?;
-        let Some(space) = self.core().try_reserve(bytes) else {
-            return Err(TryEnqueueError::Full(Box::new(record)));
+        let enqueued = match self.core().check(&record).map(|bytes| self.core().try_reserve(bytes))
+        {
+            Err(error) => Err(error),
+            Ok(None) => return Err(TryEnqueueError::Full(Box::new(record))),
+            Ok(Some(space)) => match self.core().append(&record, space) {
+                Ok(delivery) => Ok(delivery),
+                Err(AppendError::Rejected(error)) => Err(error),
+                Err(AppendError::UnknownTopic(..)) => {
+                    return Err(TryEnqueueError::NotReady(Box::new(record)));
+                }
+                Err(AppendError::UnknownPartition(error, _)) => {
+                    Err(ProduceError::new(error, false))
+                }
+            },
         };
-        self.core().append(record, space).map_err(|error| match error {
-            AppendError::Rejected(error) => error.into(),
-            AppendError::UnknownTopic(_, record, _) => TryEnqueueError::NotReady(record),
-            AppendError::UnknownPartition(error, ..) => ProduceError::new(error, false).into(),
-        })
+        Ok(self.hand_over(enqueued, record)?)
     }
 
     /// Writes `records`, and returns their outcomes in the same order.
@@ -172,17 +218,15 @@ impl Producer {
     /// This method is cancel safe: the records are still sent.
     ///
     /// # Errors
-    /// Returns the first error of any record. The records' deliveries report their errors too.
+    /// Returns the first error of any record that it waits for. Also returns the error of a record
+    /// that has failed since the last flush, unless you have taken it from the record's delivery.
     pub async fn flush(&self) -> Result<(), ProduceError> {
-        let mut outcome = Ok(());
-        for completion in self.core().close_batches() {
-            // Wait for the batch to finish by awaiting its first record. Ignore that record's
-            // result and check the whole batch below: if the batch was split, only a later piece
-            // may have failed.
-            let _ = Delivery::new(Arc::clone(&completion), 0).await;
-            outcome = outcome.and(completion.error().map_or(Ok(()), Err));
+        let batches = self.core().close_batches();
+        for batch in &batches {
+            batch.finished().await;
         }
-        outcome
+        let unseen = self.core().ledger.take_unseen();
+        unseen.or_else(|| batches.iter().find_map(|batch| batch.error())).map_or(Ok(()), Err)
     }
 
     /// Stops accepting records, flushes for up to `within`, and then abandons any remaining
@@ -192,13 +236,19 @@ impl Producer {
     /// records, and keeps sending enqueued ones while any clone is alive.
     ///
     /// # Errors
-    /// Returns the first error of any record, or [`ProduceFailure::Closed`] if the flush timed out.
+    /// The same as [`Producer::flush`], or [`ProduceFailure::Closed`] if the flush timed out.
     /// Each record's delivery says whether that record may have been written.
     pub async fn close(self, within: Duration) -> Result<(), ProduceError> {
         self.core().closed.store(true, Ordering::Release);
         let flushed = timeout(within, self.flush()).await;
         self.core().stop();
         flushed.unwrap_or_else(|_| Err(ProduceError::new(ProduceFailure::Closed, true)))
+    }
+
+    /// Returns the producer's health, lag, counters and events.
+    #[must_use]
+    pub fn monitor(&self) -> Monitor {
+        Monitor(Arc::clone(&self.core().ledger.reporter))
     }
 
     fn new(core: Arc<Core>) -> Self {

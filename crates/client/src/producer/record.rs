@@ -8,14 +8,23 @@ use tidelog_types::{InvalidTopicName, Offset, PartitionId, Timestamp, TopicName}
 ///
 /// The key and value are reference-counted, and are not copied until the record is added to a
 /// batch.
+///
+/// ```
+/// use tidelog_client::Record;
+///
+/// let customer = String::from("c42");
+/// let record = Record::to("orders").key_from(&customer).value("tea").header("version", "1");
+/// assert_eq!(record.get_key().unwrap(), "c42");
+/// assert_eq!(record.get_header("version").unwrap(), "1");
+/// ```
 #[derive(Clone, Debug)]
 pub struct Record {
-    pub(super) topic: Result<TopicName, InvalidTopicName>,
-    pub(super) partition: Option<PartitionId>,
+    pub(crate) topic: Result<TopicName, InvalidTopicName>,
+    pub(crate) partition: Option<PartitionId>,
     pub(crate) key: Option<Bytes>,
     pub(crate) value: Option<Bytes>,
     pub(crate) headers: Vec<Header>,
-    pub(super) timestamp: Option<Timestamp>,
+    pub(crate) timestamp: Option<Timestamp>,
 }
 
 impl Record {
@@ -37,6 +46,30 @@ impl Record {
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
+    }
+
+    /// Like [`Record::key`], but copies a borrowed key.
+    #[must_use]
+    pub fn key_from(self, key: impl AsRef<[u8]>) -> Self {
+        self.key(Bytes::copy_from_slice(key.as_ref()))
+    }
+
+    /// Like [`Record::value`], but copies a borrowed value.
+    #[must_use]
+    pub fn value_from(self, value: impl AsRef<[u8]>) -> Self {
+        self.value(Bytes::copy_from_slice(value.as_ref()))
+    }
+
+    /// Sets or removes the key.
+    #[must_use]
+    pub fn set_key(self, key: Option<Bytes>) -> Self {
+        Self { key, ..self }
+    }
+
+    /// Sets or removes the value.
+    #[must_use]
+    pub fn set_value(self, value: Option<Bytes>) -> Self {
+        Self { value, ..self }
     }
 
     /// Sets the value. Without one the record is a tombstone.
@@ -68,9 +101,45 @@ impl Record {
     }
 
     /// Returns the topic, if its name is valid.
-    #[cfg(feature = "otel")]
-    pub(crate) fn topic(&self) -> Option<&TopicName> {
+    #[must_use]
+    pub fn get_topic(&self) -> Option<&TopicName> {
         self.topic.as_ref().ok()
+    }
+
+    /// Returns the partition, if it was set explicitly.
+    #[must_use]
+    pub const fn get_partition(&self) -> Option<PartitionId> {
+        self.partition
+    }
+
+    /// Returns the key.
+    #[must_use]
+    pub const fn get_key(&self) -> Option<&Bytes> {
+        self.key.as_ref()
+    }
+
+    /// Returns the value.
+    #[must_use]
+    pub const fn get_value(&self) -> Option<&Bytes> {
+        self.value.as_ref()
+    }
+
+    /// Returns the headers, in the order in which they were added.
+    #[must_use]
+    pub fn get_headers(&self) -> &[Header] {
+        &self.headers
+    }
+
+    /// Returns the value of the last header with this name, unless it is null.
+    #[must_use]
+    pub fn get_header(&self, name: &str) -> Option<&Bytes> {
+        self.headers.iter().rfind(|header| header.name == name)?.value.as_ref()
+    }
+
+    /// Returns the timestamp, if it was set explicitly.
+    #[must_use]
+    pub const fn get_timestamp(&self) -> Option<Timestamp> {
+        self.timestamp
     }
 
     /// Returns whether the record has a header with this name.

@@ -20,9 +20,9 @@ pub(super) enum AppendError {
     /// The record was rejected permanently.
     Rejected(ProduceError),
     /// The topic's metadata must be loaded first.
-    UnknownTopic(TopicName, Box<Record>, OwnedSemaphorePermit),
+    UnknownTopic(TopicName, OwnedSemaphorePermit),
     /// The partition is unknown, but may have been added since the last refresh.
-    UnknownPartition(Error, Box<Record>, OwnedSemaphorePermit),
+    UnknownPartition(Error, OwnedSemaphorePermit),
 }
 
 impl AppendError {
@@ -67,8 +67,8 @@ impl Topic {
         let present = self.partitions.len() as u32;
         let new = (present..metadata.partitions).map(|partition| {
             let id = PartitionId(partition);
-            let accumulator =
-                Accumulator::new(name.clone(), id, batch_bytes, Arc::clone(&core.linger));
+            let (linger, ledger) = (Arc::clone(&core.linger), Arc::clone(&core.ledger));
+            let accumulator = Accumulator::new(name.clone(), id, batch_bytes, linger, ledger);
             let (accumulator, changed) = (Mutex::new(accumulator), Notify::new());
             let partition = Arc::new(Partition { accumulator, changed });
             let name = TopicPartition { topic: name.clone(), partition: id };
@@ -114,7 +114,7 @@ impl Topic {
             let topic = self.name.clone();
             let partition = PartitionId(chosen);
             let error = Error::UnknownPartition { topic, partition, partitions };
-            return Err(AppendError::UnknownPartition(error, Box::new(record.clone()), space));
+            return Err(AppendError::UnknownPartition(error, space));
         };
         let clock = &core.cluster.environment().clock;
         let appended = partition.accumulator.locked().append(record, || clock.now(), space);
@@ -180,6 +180,11 @@ impl Topic {
             }
             partition.changed.notify_one();
         }
+    }
+
+    pub(super) fn unfinished_records(&self) -> u64 {
+        let batches = self.partitions.iter().flat_map(|it| it.accumulator.locked().pending());
+        batches.map(|batch| u64::from(batch.records())).sum()
     }
 
     /// Returns whether any of the topic's batches has not been acknowledged or failed yet.

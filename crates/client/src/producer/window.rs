@@ -236,6 +236,20 @@ impl Window {
         Ok(true)
     }
 
+    /// Returns into how many pieces the oldest batch's original has been split.
+    pub(super) fn oldest_pieces(&self) -> u32 {
+        self.batches.front().map_or(0, |batch| batch.promise.pieces())
+    }
+
+    /// Closes the gap that `rejected` has left at the front, without a new producer epoch. That is
+    /// safe only if the broker has answered every request, and has written none of the batches.
+    pub(super) fn reuse_sequence_of(&mut self, rejected: &EncodedBatch) -> bool {
+        let is_safe =
+            !rejected.maybe_written() && !self.batches.iter().any(EncodedBatch::maybe_written);
+        let first = batch::Info::read(&rejected.bytes).ok().filter(|_| is_safe);
+        first.is_some_and(|first| self.renumber_from(self.identity, first.base_sequence).is_ok())
+    }
+
     /// Removes and returns the batches that a broker may already have written to the log.
     pub(super) fn take_maybe_written(&mut self) -> Vec<EncodedBatch> {
         let (maybe_written, unwritten): (VecDeque<_>, _) =
@@ -256,7 +270,11 @@ impl Window {
     /// # Panics
     /// If a batch may already be written, because renumbering could duplicate it.
     pub(super) fn renumber(&mut self, identity: Identity) -> Result<(), BatchError> {
-        (self.identity, self.sequence_next) = (identity, 0);
+        self.renumber_from(identity, 0)
+    }
+
+    fn renumber_from(&mut self, identity: Identity, sequence: i32) -> Result<(), BatchError> {
+        (self.identity, self.sequence_next) = (identity, sequence);
         (self.sent, self.failure) = (0, None);
         for sealed in &mut self.batches {
             assert!(!sealed.maybe_written(), "a batch that may be written keeps its sequence");

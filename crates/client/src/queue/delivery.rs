@@ -32,6 +32,12 @@ pub struct Receipt {
     lease_id: u64,
 }
 
+impl Receipt {
+    pub(super) fn position(&self) -> String {
+        format!("partition {}, offset {}", self.partition, self.offset)
+    }
+}
+
 /// What a worker does with a leased record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

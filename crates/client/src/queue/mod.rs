@@ -30,6 +30,7 @@ mod exchange;
 mod message;
 mod prefetch;
 mod route;
+mod run;
 mod worker;
 
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl Queue {
         Some(self.name.clone())
     }
 
-    async fn summary(&self) -> Result<&QueueSummary, Error> {
+    pub(crate) async fn summary(&self) -> Result<&QueueSummary, Error> {
         self.summary.get_or_try_init(async || Ok(self.describe().await?.summary)).await
     }
 }

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
+use tidelog_types::{PartitionId, TopicName, TopicPartition};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::discovery::Discovery;
-use super::{Position, ReadPosition, Reader, Until};
+use super::fetchers::Fetchers;
+use super::{Position, Reader, Until};
 use crate::admin::OffsetAt;
 use crate::cluster::Cluster;
-use crate::fetch::{Credit, FetchConfig, Fetcher, Source};
-use crate::{Admin, Error, IntoTopicName};
+use crate::fetch::{FetchConfig, Source};
+use crate::{Admin, Error, IntoTopicName, OutOfRange};
 
 /// The default size of the fetch buffer.
 const BUFFER_BYTES: usize = 32 << 20;
@@ -83,6 +84,13 @@ impl ReaderBuilder {
         self
     }
 
+    /// Sets what the reader does if the next records of a partition were deleted. By default, that is
+    /// an error.
+    pub fn out_of_range(mut self, policy: OutOfRange) -> Self {
+        self.config.out_of_range = policy;
+        self
+    }
+
     /// Sets how long a partition can be unavailable before the reader reports an error. The default
     /// is 60 s.
     ///
@@ -137,26 +145,21 @@ impl ReaderBuilder {
         let latest = starts.iter_mut().filter(|(_, (start, _))| *start == Position::Latest);
         let admin = Admin::new(Arc::clone(&cluster)).isolation(config.isolation);
         resolve_latest(&admin, latest.map(|(name, (start, _))| (name, start)), within).await?;
-        let credit = Credit::share(buffer_bytes, starts.len());
-        let source = Arc::new(Source::new(Arc::clone(&cluster), config));
+        let reporter = cluster.reporter().component("reader");
+        let source = Source::new(Arc::clone(&cluster), config, Arc::clone(&reporter));
+        let fetchers = Arc::new(Fetchers::new(source, buffer_bytes, starts.len()));
+        reporter.measure_lag(Arc::downgrade(&fetchers), Fetchers::lag);
         let (chunks_to, chunks) = mpsc::unbounded_channel();
-        let mut fetchers = JoinSet::new();
-        let mut positions = BTreeMap::new();
+        let partitions = starts.keys().cloned().collect();
         for (name, (start, topic_id)) in starts {
-            let high_watermark = Offset::ZERO;
-            let position = ReadPosition { partition: name.clone(), next: None, high_watermark };
-            positions.insert(name.clone(), position);
-            let (source, credit, chunks) = (Arc::clone(&source), credit.clone(), chunks_to.clone());
-            let fetcher = Fetcher::new(source, name, topic_id, start, None, credit, chunks);
-            fetchers.spawn(async move { _ = fetcher.run().await });
+            fetchers.start(name, topic_id, start, chunks_to.clone());
         }
+        let mut discovery = JoinSet::new();
         if !followed.is_empty() {
-            let (chunks, reading) = (chunks_to.downgrade(), positions.keys().cloned().collect());
-            let discovery = Discovery { cluster, source, credit, buffer_bytes, chunks, reading };
-            fetchers.spawn(discovery.run(followed));
+            let (fetchers, chunks) = (Arc::clone(&fetchers), chunks_to.downgrade());
+            discovery.spawn(Discovery { cluster, fetchers, chunks }.run(followed));
         }
-        let current = Vec::new().into_iter();
-        Ok(Reader { chunks, current, reading: None, positions, _fetchers: fetchers })
+        Ok(Reader::new(chunks, partitions, fetchers, discovery, reporter))
     }
 }
 

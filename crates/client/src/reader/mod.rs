@@ -3,25 +3,48 @@
 mod builder;
 mod discovery;
 mod error;
+mod feed;
+mod fetchers;
+mod record;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::Stream;
-use tidelog_types::batch::Header;
-use tidelog_types::{Offset, PartitionId, Timestamp, TopicName, TopicPartition};
+use tidelog_types::{Offset, Timestamp, TopicPartition};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 pub use builder::ReaderBuilder;
 pub use error::ReadError;
+pub use record::ReadRecord;
 
-use crate::fetch::{Chunk, Reservation, Sink};
+use self::feed::{Fed, Progress};
+use self::fetchers::Fetchers;
+use crate::callback::TimeSlice;
+use crate::fetch::{Chunk, Fetched, Reservation};
+use crate::monitor::{Monitor, Reporter};
+
+/// What to do if the next records of a partition were deleted before they were read, usually by
+/// retention. A skip is reported as
+/// [`EventKind::RecordsSkipped`](crate::monitor::EventKind::RecordsSkipped). An offset past the end of
+/// the log is always an error.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OutOfRange {
+    /// Stop the partition with [`ReadError::OffsetOutOfRange`].
+    #[default]
+    Error,
+    /// Continue at the oldest retained record.
+    Earliest,
+    /// Continue at the next record that is written.
+    Latest,
+}
 
 /// A position in a partition to read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,57 +73,6 @@ pub enum Until {
     Offset(Offset),
 }
 
-/// A record read from a partition.
-///
-/// The key, value and headers point into the batch's buffer, so keeping one of them keeps the whole
-/// batch in memory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ReadRecord {
-    /// The topic.
-    pub topic: TopicName,
-    /// The partition number.
-    pub partition: PartitionId,
-    /// The record's offset.
-    pub offset: Offset,
-    /// The record's timestamp.
-    pub timestamp: Timestamp,
-    /// The key, if any.
-    pub key: Option<Bytes>,
-    /// The value, or `None` for a tombstone.
-    pub value: Option<Bytes>,
-    /// The headers, in the order in which the producer added them.
-    pub headers: Vec<Header>,
-}
-
-impl ReadRecord {
-    /// Returns the value of the last header with this name, unless it is null.
-    #[must_use]
-    pub fn header(&self, name: &str) -> Option<&Bytes> {
-        self.headers.iter().rfind(|header| header.name.as_str() == name)?.value.as_ref()
-    }
-
-    /// Converts a record that a broker has decoded.
-    pub(crate) fn from_wire(
-        topic: &TopicName,
-        partition: u32,
-        offset: i64,
-        record: tidelog_proto::v1::Record,
-    ) -> Result<Self, crate::Error> {
-        let headers =
-            record.headers.into_iter().map(|it| Header { name: it.name.into(), value: it.value });
-        Ok(Self {
-            topic: topic.clone(),
-            partition: PartitionId(partition),
-            offset: crate::admin::decode::offset(crate::cluster::ANY_BROKER, offset)?,
-            timestamp: Timestamp(record.time_ms.unwrap_or_default()),
-            key: record.key,
-            value: record.value,
-            headers: headers.collect(),
-        })
-    }
-}
-
 /// The position of a reader or consumer in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -120,18 +92,67 @@ pub struct ReadPosition {
 /// and reports a violation as an error instead of skipping records.
 ///
 /// It also implements [`Stream`], which ends when [`Reader::recv`] would return `None`.
+///
+/// ```no_run
+/// # async fn example(client: tidelog_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// use tidelog_client::{Position, Until};
+///
+/// let mut reader = client.reader().topic("prices", Position::Earliest).until(Until::End).build().await?;
+/// while let Some(record) = reader.recv().await? {
+///     println!("{:?}: {:?}", record.key, record.value);
+/// }
+/// # Ok(()) }
+/// ```
 pub struct Reader {
-    chunks: mpsc::UnboundedReceiver<Chunk>,
-    current: std::vec::IntoIter<ReadRecord>,
-    /// The space that the records in `current` take up in the fetch buffer. Dropping it lets the
-    /// leader send more.
-    reading: Option<Reservation>,
+    chunks: mpsc::UnboundedReceiver<Fed>,
+    current: Option<Current>,
+    /// An error that `recv_batch` has found behind other records.
+    failure: Option<ReadError>,
+    /// The partitions with a record that cannot be decoded. Their later chunks are discarded.
+    stopped: BTreeSet<TopicPartition>,
     positions: BTreeMap<TopicPartition, ReadPosition>,
-    /// The background tasks that fetch records. Dropping the reader aborts them.
-    _fetchers: JoinSet<()>,
+    slice: TimeSlice,
+    reporter: Arc<Reporter>,
+    fetchers: Arc<Fetchers>,
+    /// The task that finds new partitions. Dropping the reader aborts it.
+    _discovery: JoinSet<()>,
+}
+
+/// The chunk whose records are being delivered.
+struct Current {
+    records: Fetched,
+    /// The offset after the last delivered record of the chunk.
+    delivered: Option<Offset>,
+    end: Offset,
+    progress: Arc<Progress>,
+    /// The chunk's space in the fetch buffer. Dropping it lets the leader send more.
+    space: Reservation,
 }
 
 impl Reader {
+    fn new(
+        chunks: mpsc::UnboundedReceiver<Fed>,
+        partitions: Vec<TopicPartition>,
+        fetchers: Arc<Fetchers>,
+        discovery: JoinSet<()>,
+        reporter: Arc<Reporter>,
+    ) -> Self {
+        let (current, failure, stopped, positions, slice) = Default::default();
+        let mut reader = Self {
+            chunks,
+            current,
+            failure,
+            stopped,
+            positions,
+            slice,
+            reporter,
+            fetchers,
+            _discovery: discovery,
+        };
+        partitions.iter().for_each(|partition| _ = reader.position(partition));
+        reader
+    }
+
     /// Returns the next record, or `None` once every partition has stopped.
     ///
     /// This method is cancel safe: no record is lost.
@@ -157,18 +178,20 @@ impl Reader {
         if max == 0 {
             return Ok(Some(Vec::new()));
         }
-        // A timeout cannot lose records: `poll_chunk` only waits for records, and leaves them
-        // buffered in the reader.
-        let arrived = match timeout(wait, std::future::poll_fn(|cx| self.poll_chunk(cx))).await {
-            Ok(arrived) => arrived?,
-            Err(_) => return Ok(Some(Vec::new())),
+        std::future::poll_fn(|cx| self.slice.poll(cx)).await;
+        // A timeout cannot lose records: `poll_record` takes one only in the call that returns it.
+        let Ok(first) = timeout(wait, std::future::poll_fn(|cx| self.poll_record(cx))).await else {
+            return Ok(Some(Vec::new()));
         };
-        if !arrived {
-            return Ok(None);
-        }
-        let records = self.current.by_ref().take(max).collect::<Vec<_>>();
-        if let Some(last) = records.last() {
-            self.advance(last.offset);
+        let Some(first) = first? else { return Ok(None) };
+        let mut records = vec![first];
+        while records.len() < max
+            && let Some(next) = self.take()
+        {
+            match next {
+                Ok(record) => records.push(record),
+                Err(error) => self.failure = Some(error),
+            }
         }
         Ok(Some(records))
     }
@@ -177,55 +200,82 @@ impl Reader {
     /// after the reader was built is listed once its first record arrives.
     #[must_use]
     pub fn positions(&self) -> Vec<ReadPosition> {
-        self.positions.values().cloned().collect()
+        let mut positions = self.positions.clone();
+        if let Some(current) = &self.current
+            && let Some(position) = positions.get_mut(current.space.partition())
+        {
+            position.next = current.delivered.or(position.next);
+        }
+        positions.into_values().collect()
+    }
+
+    /// Returns the reader's health, lag, counters and events.
+    #[must_use]
+    pub fn monitor(&self) -> Monitor {
+        Monitor(Arc::clone(&self.reporter))
     }
 
     fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<ReadRecord>, ReadError>> {
-        if !ready!(self.poll_chunk(cx))? {
-            return Poll::Ready(Ok(None));
-        }
-        let record = self.current.next();
-        if let Some(record) = &record {
-            self.advance(record.offset);
-        }
-        Poll::Ready(Ok(record))
+        ready!(self.slice.poll(cx));
+        self.poll_record(cx)
     }
 
-    /// Polls until a fetched record is available in `current`. Returns `false` if all fetchers have
-    /// finished.
-    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, ReadError>> {
-        while self.current.as_slice().is_empty() {
-            self.reading = None;
-            let Some(chunk) = ready!(self.chunks.poll_recv(cx)) else {
-                return Poll::Ready(Ok(false));
-            };
-            let Chunk { high_watermark, records, read, .. } = chunk;
-            let records = records?;
-            if let Some(position) = self.positions.get_mut(read.partition()) {
-                position.high_watermark = high_watermark;
-            } else {
-                // The partition was added to its topic after the reader was built, so start
-                // tracking its position now.
-                let partition = read.partition().clone();
-                let position = ReadPosition { partition, next: None, high_watermark };
-                self.positions.insert(position.partition.clone(), position);
+    fn poll_record(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<ReadRecord>, ReadError>> {
+        loop {
+            if let Some(next) = self.failure.take().map(Err).or_else(|| self.take()) {
+                return Poll::Ready(next.map(Some));
             }
-            self.current = records.into_iter();
-            self.reading = Some(read);
+            let Some((chunk, progress)) = ready!(self.slice.pass(self.chunks.poll_recv(cx))) else {
+                self.reporter.stop();
+                return Poll::Ready(Ok(None));
+            };
+            let Chunk { high_watermark, next, records, read: space } = chunk;
+            if !self.stopped.contains(space.partition()) {
+                let records = records?;
+                self.position(space.partition()).high_watermark = high_watermark;
+                self.current =
+                    Some(Current { records, delivered: None, end: next.offset, progress, space });
+            }
         }
-        Poll::Ready(Ok(true))
     }
 
-    /// Advances the position past the delivered record at `offset`.
-    fn advance(&mut self, offset: Offset) {
-        let partition = self.reading.as_ref().map(Reservation::partition);
-        let position = partition.and_then(|partition| self.positions.get_mut(partition));
-        if let Some(position) = position {
-            position.next = Some(offset.next());
+    /// Decodes the next record of the current chunk.
+    fn take(&mut self) -> Option<Result<ReadRecord, ReadError>> {
+        let current = self.current.as_mut()?;
+        let next = current.records.next();
+        match &next {
+            Some(Ok(record)) => {
+                current.delivered = Some(record.offset.next());
+                current.progress.deliver(record.offset.next());
+                self.reporter.count_records(1);
+            }
+            Some(Err(error)) => {
+                self.fetchers.stop(error.partition());
+                self.stopped.insert(error.partition().clone());
+            }
+            None => {}
         }
-        if self.current.as_slice().is_empty() {
-            self.reading = None;
+        if let Some(finished) = self.current.take_if(|current| current.records.is_empty()) {
+            finished.progress.finish_chunk(finished.end);
+            let position = self.position(finished.space.partition());
+            position.next = finished.delivered.or(position.next);
         }
+        next
+    }
+
+    fn position(&mut self, partition: &TopicPartition) -> &mut ReadPosition {
+        let unread = || ReadPosition {
+            partition: partition.clone(),
+            next: None,
+            high_watermark: Offset::ZERO,
+        };
+        self.positions.entry(partition.clone()).or_insert_with(unread)
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.reporter.stop();
     }
 }
 
@@ -239,13 +289,6 @@ impl Stream for Reader {
 
 impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reader").field("positions", &self.positions).finish_non_exhaustive()
-    }
-}
-
-impl Sink for mpsc::UnboundedSender<Chunk> {
-    fn put(&self, chunk: Chunk) {
-        // The send fails only if the reader was dropped, which also aborts this fetcher.
-        let _ = self.send(chunk);
+        f.debug_struct("Reader").field("positions", &self.positions()).finish_non_exhaustive()
     }
 }

@@ -1,12 +1,12 @@
 //! Calls a handler with retries, until it succeeds, fails permanently or is cancelled.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 use tidelog_types::Timestamp;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
-use tracing::warn;
 
 use super::breaker::Breaker;
 use super::handler::{HandlerError, HandlerErrorKind};
@@ -81,8 +81,8 @@ pub(super) struct CallPolicy {
     pub(super) probe: Retry,
     pub(super) breaker: Breaker,
     /// Limits the number of concurrent handler calls.
-    pub(super) slots: Semaphore,
-    pub(super) counters: Counters,
+    pub(super) slots: Arc<Semaphore>,
+    pub(super) counters: Arc<Counters>,
 }
 
 /// The outcome of handling records, after all retries.
@@ -105,14 +105,26 @@ pub(super) struct Failure {
     pub(super) first_failure: Timestamp,
 }
 
+/// Decides whether the records of a call may still be handled.
+pub(super) trait Gate {
+    /// Returns whether a call may start now.
+    fn is_open(&self) -> bool;
+
+    /// Waits until a call may start.
+    async fn opened(&self);
+
+    /// Waits until no call may ever start again.
+    async fn cancelled(&self);
+}
+
 impl CallPolicy {
-    /// Calls the handler through `call`, with retries. Before each attempt, it calls `enter`. If
-    /// `enter` returns a guard, the guard is held during the attempt. If it returns `None`, the
-    /// outcome is `Cancelled`.
-    pub(super) async fn attempt<P, F>(
+    /// Calls the handler through `call`, with retries. The first call may use `slot`. A cancellation
+    /// ends any wait at once, but never a running call.
+    pub(super) async fn attempt<F>(
         &self,
         clock: &dyn Clock,
-        enter: impl Fn() -> Option<P>,
+        gate: &impl Gate,
+        mut slot: Option<OwnedSemaphorePermit>,
         call: impl Fn() -> F,
     ) -> Outcome
     where
@@ -120,19 +132,17 @@ impl CallPolicy {
     {
         let mut pauses = self.retry.pauses();
         let mut probes = self.probe.unlimited().pauses();
-        let (mut attempts, mut first_failure, mut probe) = (0, None, None);
+        let (mut attempts, mut first_failure, mut probe, mut pause) = (0, None, None, None);
         loop {
-            if probe.is_none() {
-                self.breaker.closed().await;
-            }
-            let slot = self.slots.acquire().await;
-            if probe.is_none() && self.breaker.is_open() {
-                continue;
-            }
-            let Some(guard) = enter() else { return Outcome::Cancelled };
+            let admission = self.admit(gate, slot.take(), pause.take(), probe.is_some());
+            let slot = tokio::select! {
+                biased;
+                slot = admission => slot,
+                () = gate.cancelled() => return Outcome::Cancelled,
+            };
             self.counters.call(probe.is_some());
             let result = call().await;
-            drop((guard, slot));
+            drop(slot);
             let error = match result {
                 Ok(()) => return Outcome::Done,
                 Err(error) => error,
@@ -144,13 +154,8 @@ impl CallPolicy {
                     // All other calls wait for the breaker to close.
                     probe = self.breaker.trip();
                     probes = self.probe.unlimited().pauses();
-                    if probe.is_some() {
-                        warn!(err = %error, "handler cannot proceed, retrying until it can");
-                    }
                 }
-                if probe.is_some() {
-                    sleep(probes.next().unwrap_or(self.probe.first)).await;
-                }
+                pause = probe.as_ref().map(|_| probes.next().unwrap_or(self.probe.first));
                 continue;
             }
             // Any error other than `Unavailable` shows that the service the handler depends on is
@@ -158,14 +163,35 @@ impl CallPolicy {
             probe = None;
             attempts += 1;
             let first_failure = *first_failure.get_or_insert_with(|| clock.now());
-            let pause = match error.kind() {
-                HandlerErrorKind::Poison => None,
-                _ => pauses.next(),
-            };
-            match pause {
-                Some(pause) => sleep(pause).await,
-                None => return Outcome::Failed(Failure { error, attempts, first_failure }),
+            pause = pauses.next().filter(|_| error.kind() != HandlerErrorKind::Poison);
+            if pause.is_none() {
+                return Outcome::Failed(Failure { error, attempts, first_failure });
             }
+        }
+    }
+
+    /// Waits for `pause`, and then until the gate and the breaker allow a call, and a slot is free.
+    async fn admit(
+        &self,
+        gate: &impl Gate,
+        mut slot: Option<OwnedSemaphorePermit>,
+        pause: Option<Duration>,
+        is_probe: bool,
+    ) -> OwnedSemaphorePermit {
+        if let Some(pause) = pause {
+            sleep(pause).await;
+        }
+        loop {
+            if let Some(slot) =
+                slot.filter(|_| gate.is_open() && (is_probe || !self.breaker.is_open()))
+            {
+                return slot;
+            }
+            gate.opened().await;
+            if !is_probe {
+                self.breaker.closed().await;
+            }
+            slot = Arc::clone(&self.slots).acquire_owned().await.ok();
         }
     }
 }
@@ -178,14 +204,34 @@ mod tests {
 
     use super::*;
     use crate::SystemClock;
+    use crate::monitor::Reporter;
+
+    /// A gate that is open or cancelled for good.
+    struct Fixed(bool);
+
+    impl Gate for Fixed {
+        fn is_open(&self) -> bool {
+            self.0
+        }
+
+        async fn opened(&self) {
+            if !self.0 {
+                std::future::pending().await
+            }
+        }
+
+        async fn cancelled(&self) {
+            Self(!self.0).opened().await;
+        }
+    }
 
     fn policy(slots: usize) -> CallPolicy {
         CallPolicy {
             retry: Retry::new(Duration::from_secs(1), 3),
             probe: Retry::new(Duration::from_secs(1), 0).max(Duration::from_secs(8)),
-            breaker: Breaker::new(),
-            slots: Semaphore::new(slots),
-            counters: Counters::default(),
+            breaker: Breaker::new(Reporter::for_client()),
+            slots: Arc::new(Semaphore::new(slots)),
+            counters: Arc::default(),
         }
     }
 
@@ -197,7 +243,8 @@ mod tests {
             calls.lock().unwrap().push(began.elapsed().as_secs_f64());
             Err(HandlerError::transient("no"))
         };
-        let Outcome::Failed(failure) = policy.attempt(&SystemClock, || Some(()), call).await else {
+        let Outcome::Failed(failure) = policy.attempt(&SystemClock, &Fixed(true), None, call).await
+        else {
             panic!("expected a permanent failure");
         };
         assert_eq!(failure.attempts, 4);
@@ -213,14 +260,14 @@ mod tests {
     async fn poison_is_not_tried_again() {
         let policy = policy(1);
         let call = || async { Err(HandlerError::poison("bad")) };
-        let verdict = policy.attempt(&SystemClock, || Some(()), call).await;
+        let verdict = policy.attempt(&SystemClock, &Fixed(true), None, call).await;
         assert!(matches!(verdict, Outcome::Failed(Failure { attempts: 1, .. })), "{verdict:?}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_cancelled_call_is_not_made() {
         let policy = policy(1);
-        let verdict = policy.attempt(&SystemClock, || None::<()>, || async { Ok(()) }).await;
+        let verdict = policy.attempt(&SystemClock, &Fixed(false), None, || async { Ok(()) }).await;
         assert!(matches!(verdict, Outcome::Cancelled), "{verdict:?}");
     }
 
@@ -239,7 +286,7 @@ mod tests {
             *done.lock().unwrap() += 1;
             Ok(())
         };
-        let attempts = (0..1_000).map(|_| policy.attempt(&SystemClock, || Some(()), call));
+        let attempts = (0..1_000).map(|_| policy.attempt(&SystemClock, &Fixed(true), None, call));
         let verdicts = futures_util::future::join_all(attempts).await;
         assert!(verdicts.iter().all(|verdict| matches!(verdict, Outcome::Done)));
         let (failed, done) = (failed.into_inner().unwrap(), done.into_inner().unwrap());
@@ -253,10 +300,10 @@ mod tests {
     async fn a_cancelled_probe_closes_the_breaker() {
         let policy = policy(2);
         let call = || async { Err(HandlerError::unavailable("down")) };
-        let first = policy.attempt(&SystemClock, || Some(()), call);
+        let first = policy.attempt(&SystemClock, &Fixed(true), None, call);
         assert!(tokio::time::timeout(Duration::from_secs(2), first).await.is_err());
         assert!(!policy.breaker.is_open());
-        let second = policy.attempt(&SystemClock, || Some(()), || async { Ok(()) });
+        let second = policy.attempt(&SystemClock, &Fixed(true), None, || async { Ok(()) });
         assert!(matches!(second.await, Outcome::Done));
     }
 }

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::monitor::{EventKind, Reporter};
+
 /// A circuit breaker, which is open while a service that the handler depends on is down. Clones
 /// share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Breaker {
     open: Arc<watch::Sender<bool>>,
+    reporter: Arc<Reporter>,
 }
 
 /// A guard held by the one handler call that keeps retrying while a service that it depends on is
@@ -21,8 +24,8 @@ pub(super) struct Probe {
 }
 
 impl Breaker {
-    pub(super) fn new() -> Self {
-        Self { open: Arc::new(watch::Sender::new(false)) }
+    pub(super) fn new(reporter: Arc<Reporter>) -> Self {
+        Self { open: Arc::new(watch::Sender::new(false)), reporter }
     }
 
     /// Opens the circuit breaker. If it was closed, returns a guard, and the caller must then keep
@@ -45,6 +48,7 @@ impl Breaker {
 
 impl Drop for Probe {
     fn drop(&mut self) {
+        self.breaker.reporter.resolve(EventKind::DependencyUnavailable, None);
         self.breaker.open.send_replace(false);
     }
 }

@@ -9,17 +9,18 @@ use tidelog_types::TopicName;
 use tidelog_types::batch::BATCH_BYTES_MAX;
 use tokio::sync::{Semaphore, watch};
 
-use super::Runner;
 use super::attempts::{CallPolicy, Retry};
 use super::breaker::Breaker;
+use super::call::Call;
 use super::dead_letter::{DeadLetterWriter, DeadLetters};
-use super::dispatch::{Dispatcher, Grouping};
-use super::handler::Call;
-use super::in_flight::InFlight;
-use super::outbox::{FlushOnRevoke, Outbox};
+use super::dispatch::Dispatcher;
+use super::lanes::Grouping;
+use super::outbox::Outbox;
 use super::stats::Counters;
 use super::work::Shared;
-use crate::settings::invalid;
+use super::{Runner, RunnerHandle};
+use crate::monitor::EventKind;
+use crate::settings::{FOREVER, invalid};
 use crate::{Client, ConsumerBuilder, Error, IntoTopicName, ProducerBuilder, StartPolicy};
 
 /// The default maximum number of records passed to a batch handler in one call.
@@ -41,8 +42,11 @@ pub struct RunnerBuilder {
     dead_letters: DeadLetters,
     stop_timeout: Duration,
     until: Until,
-    /// The transactional id and the producer for the handler's output, in exactly-once mode.
-    transactional: Option<(String, ProducerBuilder)>,
+    /// Writes the dead letters, and in exactly-once mode also the handler's output.
+    producer: ProducerBuilder,
+    transactional_id: Option<String>,
+    /// A setting that does not apply to this kind of handler.
+    ignored: Option<&'static str>,
 }
 
 impl RunnerBuilder {
@@ -61,7 +65,7 @@ impl RunnerBuilder {
         topics: impl IntoIterator<Item = T>,
         handler: impl super::BatchHandler,
     ) -> Self {
-        let grouping = Grouping::Batches(BATCH_RECORDS);
+        let grouping = Grouping::Batches { max: BATCH_RECORDS, min: 1, wait: Duration::ZERO };
         Self::new(client, group, topics, Call::batches(handler), grouping)
     }
 
@@ -72,9 +76,8 @@ impl RunnerBuilder {
         transactional_id: String,
         handler: impl super::Transform,
     ) -> Self {
-        let producer = client.producer().record_bytes_max(BATCH_BYTES_MAX);
         let builder = Self::new(client, group, topics, Call::transform(handler), Grouping::Records);
-        Self { transactional: Some((transactional_id, producer)), ..builder }
+        Self { transactional_id: Some(transactional_id), ..builder }
     }
 
     fn new<T: IntoTopicName>(
@@ -102,7 +105,9 @@ impl RunnerBuilder {
             dead_letters: DeadLetters::default(),
             stop_timeout: Duration::from_secs(30),
             until: Box::pin(std::future::pending()),
-            transactional: None,
+            producer: large_producer(client),
+            transactional_id: None,
+            ignored: None,
         }
     }
 
@@ -111,16 +116,15 @@ impl RunnerBuilder {
         self.consumer(|consumer| consumer.start(start))
     }
 
-    /// Configures the underlying consumer. A [`crate::RebalanceListener`] is ignored, because the
-    /// runner installs its own.
+    /// Configures the underlying consumer.
     pub fn consumer(mut self, set_up: impl FnOnce(ConsumerBuilder) -> ConsumerBuilder) -> Self {
         self.consumer = set_up(self.consumer);
         self
     }
 
-    /// Configures the producer of [`Client::run_exactly_once`]. Other runners ignore this.
+    /// Configures the producer of the dead letters, and of the output of [`Client::run_exactly_once`].
     pub fn producer(mut self, set_up: impl FnOnce(ProducerBuilder) -> ProducerBuilder) -> Self {
-        self.transactional = self.transactional.map(|(id, producer)| (id, set_up(producer)));
+        self.producer = set_up(self.producer);
         self
     }
 
@@ -135,9 +139,33 @@ impl RunnerBuilder {
 
     /// Sets the maximum number of records passed to a [`crate::BatchHandler`]. The default is 100.
     pub fn batch_records_max(mut self, records: usize) -> Self {
-        if let Grouping::Batches(max) = &mut self.grouping {
-            *max = records;
+        match &mut self.grouping {
+            Grouping::Batches { max, .. } => *max = records,
+            Grouping::Records => self.ignored = Some("batch_records_max"),
         }
+        self
+    }
+
+    /// Makes a batch wait until it has this many records, or its first record has waited for `within`.
+    /// By default, a call starts as soon as it can, with all the records that have arrived by then.
+    ///
+    /// ```no_run
+    /// # fn example(runner: tidelog_client::RunnerBuilder) {
+    /// let runner = runner.batch_records_max(1_000).batch_records_min(1_000, std::time::Duration::from_secs(2));
+    /// # }
+    /// ```
+    pub fn batch_records_min(mut self, records: usize, within: Duration) -> Self {
+        match &mut self.grouping {
+            Grouping::Batches { min, wait, .. } => (*min, *wait) = (records, within.min(FOREVER)),
+            Grouping::Records => self.ignored = Some("batch_records_min"),
+        }
+        self
+    }
+
+    /// Cancels a handler call that takes longer than this, which counts as a transient failure. By
+    /// default there is no timeout, but a call is reported after 30 s.
+    pub fn handler_timeout(mut self, within: Duration) -> Self {
+        self.call.timeout = Some(within);
         self
     }
 
@@ -192,52 +220,70 @@ impl RunnerBuilder {
             let value = self.concurrency_max.to_string();
             return Err(invalid("concurrency_max", &value, "must be greater than 0"));
         }
-        if let Grouping::Batches(0) = self.grouping {
-            return Err(invalid("batch_records_max", "0", "must be greater than 0"));
+        match self.grouping {
+            Grouping::Batches { max: 0, .. } => {
+                return Err(invalid("batch_records_max", "0", "must be greater than 0"));
+            }
+            Grouping::Batches { max, min, .. } if min > max => {
+                return Err(invalid(
+                    "batch_records_min",
+                    &min.to_string(),
+                    format!("must not exceed batch_records_max ({max})"),
+                ));
+            }
+            _ => {}
         }
-        let within = self.consumer.drain_timeout();
-        let in_flight = InFlight::new(within);
-        let outbox = self.transactional.is_some().then(Outbox::default);
-        let consumer = match outbox.clone() {
-            Some(outbox) => self.consumer.listener(FlushOnRevoke {
-                in_flight: in_flight.clone(),
-                outbox,
-                within,
-            }),
-            None => self.consumer.listener(in_flight.clone()),
-        };
+        // A transaction commits a record's output only together with its offset.
+        let consumer = self.consumer.for_runner(self.transactional_id.is_none());
         consumer.check()?;
         let group = consumer.group().to_owned();
-        let dlq = DeadLetterWriter::open(self.dead_letters, &self.client, &topics).await?;
-        let policy = CallPolicy {
-            retry: self.retry,
-            probe: self.probe,
-            breaker: Breaker::new(),
-            slots: Semaphore::new(self.concurrency_max),
-            counters: Counters::default(),
+        let (letters, transactional) = match self.transactional_id {
+            Some(id) => (large_producer(&self.client), Some((id, self.producer))),
+            None => (self.producer, None),
         };
-        let clock = Arc::clone(&self.client.environment().clock);
-        let shared =
-            Arc::new(Shared { policy, in_flight, call: self.call, dlq, outbox, clock, group });
-        let producer = match self.transactional {
+        let dlq = DeadLetterWriter::open(self.dead_letters, &self.client, &topics, letters).await?;
+        let producer = match transactional {
             Some((id, producer)) => Some(producer.build_transactional(&id).await?),
             None => None,
         };
         let consumer = consumer.build().await?;
-        let dispatcher = Dispatcher::new(consumer, producer, Arc::clone(&shared), self.grouping);
+        let reporter = Arc::clone(consumer.handle().reporter());
+        if let Some(setting) = self.ignored {
+            reporter
+                .report(EventKind::SettingIgnored, format_args!("{setting} needs a batch handler"));
+        }
+        let shared = Arc::new(Shared {
+            consumer: consumer.handle(),
+            policy: CallPolicy {
+                retry: self.retry,
+                probe: self.probe,
+                breaker: Breaker::new(reporter),
+                slots: Arc::new(Semaphore::new(self.concurrency_max)),
+                counters: Arc::new(Counters::default()),
+            },
+            call: self.call,
+            dlq,
+            outbox: producer.is_some().then(Outbox::default),
+            clock: Arc::clone(&self.client.environment().clock),
+            group,
+        });
         let (stop, stopped) = watch::channel(false);
-        let stop_timeout = self.stop_timeout;
-        let stopping = stopping(self.until, stopped);
-        let task = tokio::spawn(dispatcher.run(stopping, stop_timeout));
-        Ok(Runner { stop, task, shared })
+        let handle = RunnerHandle::new(&shared, stop);
+        let dispatcher = Dispatcher::new(consumer, producer, shared, self.grouping);
+        let task = tokio::spawn(dispatcher.run(stopping(self.until, stopped), self.stop_timeout));
+        Ok(Runner { handle, task })
     }
+}
+
+/// Returns a builder for a producer that accepts any record that the runner has received.
+fn large_producer(client: &Client) -> ProducerBuilder {
+    client.producer().record_bytes_max(BATCH_BYTES_MAX)
 }
 
 /// Resolves when the runner must stop.
 async fn stopping(until: Until, mut stopped: watch::Receiver<bool>) {
     tokio::select! {
         biased;
-        // `wait_for` fails if the `Runner` handle was dropped, which also means stop.
         _ = stopped.wait_for(|stop| *stop) => {}
         () = until => {}
     }

@@ -3,15 +3,12 @@
 use std::error::Error as StdError;
 use std::fmt;
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use crate::{BoxError, ReadRecord, Record};
 
-use crate::{ReadRecord, Record};
-
-/// A handler's failure. The `?` operator converts any error to a [`HandlerError::transient`].
+/// A handler's failure. The `?` operator converts any error to a [`HandlerError::transient`],
+/// including an `anyhow::Error` and a [`BoxError`].
 ///
 /// This type does not implement [`std::error::Error`], because that would conflict with the
 /// conversion.
@@ -66,9 +63,15 @@ impl HandlerError {
     pub fn kind(&self) -> HandlerErrorKind {
         self.kind
     }
+
+    /// Returns the underlying error, for example to downcast it in a test.
+    #[must_use]
+    pub fn get_ref(&self) -> &(dyn StdError + Send + Sync + 'static) {
+        &*self.source
+    }
 }
 
-impl<E: StdError + Send + Sync + 'static> From<E> for HandlerError {
+impl<E: Into<BoxError>> From<E> for HandlerError {
     fn from(error: E) -> Self {
         Self::transient(error)
     }
@@ -156,63 +159,51 @@ where
     }
 }
 
-/// Calls a handler, and makes its record the cause of the events that it creates.
-pub(crate) async fn as_cause<F: Future>(
-    record: ReadRecord,
-    handle: impl FnOnce(ReadRecord) -> F,
-) -> F::Output {
-    #[cfg(feature = "events")]
-    return crate::events::CAUSE_RECORD.scope(record.clone(), async { handle(record).await }).await;
-    #[cfg(not(feature = "events"))]
-    handle(record).await
+impl<H: Handler> Handler for Arc<H> {
+    fn handle(&self, record: ReadRecord) -> impl Future<Output = Result<(), HandlerError>> + Send {
+        H::handle(self, record)
+    }
 }
 
-/// The future of one handler call. Only a [`Transform`] returns records.
-pub(super) type Running = BoxFuture<'static, Result<Vec<Record>, HandlerError>>;
-
-/// A type-erased record handler or batch handler. If the handler panics, the record goes to the
-/// dead-letter topic without retries, because a retry would probably panic again.
-#[derive(Clone)]
-pub(super) struct Call(Arc<dyn Fn(Vec<ReadRecord>) -> Running + Send + Sync>);
-
-impl Call {
-    pub(super) fn records(handler: impl Handler) -> Self {
-        let handler = Arc::new(handler);
-        Self::transform(move |record| {
-            let handler = Arc::clone(&handler);
-            async move { handler.handle(record).await.map(|()| Vec::new()) }
-        })
+impl<H: BatchHandler> BatchHandler for Arc<H> {
+    fn handle(
+        &self,
+        records: Vec<ReadRecord>,
+    ) -> impl Future<Output = Result<(), HandlerError>> + Send {
+        H::handle(self, records)
     }
+}
 
-    pub(super) fn transform(handler: impl Transform) -> Self {
-        let handler = Arc::new(handler);
-        Self::new(move |mut records| {
-            let handler = Arc::clone(&handler);
-            async move {
-                // The dispatcher passes exactly one record to this kind of handler.
-                match records.pop() {
-                    Some(record) => as_cause(record, |record| handler.transform(record)).await,
-                    None => Ok(Vec::new()),
-                }
-            }
-            .boxed()
-        })
+impl<H: Transform> Transform for Arc<H> {
+    fn transform(
+        &self,
+        record: ReadRecord,
+    ) -> impl Future<Output = Result<Vec<Record>, HandlerError>> + Send {
+        H::transform(self, record)
     }
+}
 
-    pub(super) fn batches(handler: impl BatchHandler) -> Self {
-        let handler = Arc::new(handler);
-        Self::new(move |records| {
-            let handler = Arc::clone(&handler);
-            async move { handler.handle(records).await.map(|()| Vec::new()) }.boxed()
-        })
-    }
-
-    pub(super) fn new(call: impl Fn(Vec<ReadRecord>) -> Running + Send + Sync + 'static) -> Self {
-        Self(Arc::new(call))
-    }
-
-    pub(super) async fn call(&self, records: Vec<ReadRecord>) -> Result<Vec<Record>, HandlerError> {
-        let calling = AssertUnwindSafe(async { (self.0)(records).await }).catch_unwind();
-        calling.await.unwrap_or_else(|_| Err(HandlerError::poison("the handler panicked")))
-    }
+/// Turns an async closure into a handler of any kind. Each call gets its own clone of the variables
+/// that the closure has captured, so put shared state behind an [`Arc`].
+///
+/// ```no_run
+/// # fn example(client: tidelog_client::Client, producer: tidelog_client::Producer) {
+/// use tidelog_client::{ReadRecord, handler_fn};
+///
+/// let archive = handler_fn(async move |order: ReadRecord| {
+///     producer.send(order.forward_to("orders.archive")).await?;
+///     Ok(())
+/// });
+/// let runner = client.run("archiver", ["orders"], archive);
+/// # }
+/// ```
+pub fn handler_fn<I, O, R>(
+    closure: impl FnOnce(I) -> R + Clone + Send + Sync + 'static,
+) -> impl Fn(I) -> R + Clone + Send + Sync + 'static
+where
+    I: 'static,
+    O: 'static,
+    R: Future<Output = Result<O, HandlerError>> + Send + 'static,
+{
+    move |input| closure.clone()(input)
 }

@@ -9,39 +9,42 @@
 mod attempts;
 mod breaker;
 mod builder;
+mod call;
 mod dead_letter;
 mod dispatch;
 mod error;
+mod handle;
 mod handler;
-mod in_flight;
+mod lanes;
 mod outbox;
 mod stats;
 mod work;
 
 use std::fmt;
-use std::sync::Arc;
 
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub use attempts::Retry;
 pub use builder::RunnerBuilder;
+pub(crate) use call::Call;
 pub use dead_letter::{
     DEAD_LETTER_ATTEMPTS, DEAD_LETTER_ERROR, DEAD_LETTER_FIRST_FAILURE, DEAD_LETTER_OFFSET,
     DEAD_LETTER_PARTITION, DEAD_LETTER_TOPIC, DeadLetters,
 };
 pub use error::RunError;
-pub(crate) use handler::as_cause;
-pub use handler::{BatchHandler, Handler, HandlerError, HandlerErrorKind, Transform};
+pub use handle::RunnerHandle;
+pub use handler::{BatchHandler, Handler, HandlerError, HandlerErrorKind, Transform, handler_fn};
 pub use stats::RunnerStats;
 
-use work::Shared;
+use crate::monitor::Monitor;
 
 /// A consumer group member that calls a handler for each record.
 ///
 /// Records with the same key are handled one at a time in offset order, and different keys are
 /// handled concurrently. A record is committed only after the handler has succeeded or the record
-/// was dead-lettered. It may be redelivered after a crash or a rebalance.
+/// was dead-lettered. It may be redelivered after a crash, but a clean stop or a rebalance repeats no
+/// finished record. When about 1,400 records of a partition wait behind slow or failing keys, that
+/// partition pauses.
 ///
 /// - After a [`HandlerErrorKind::Transient`] error, the runner retries with exponential backoff.
 ///   When the retries run out, the record goes to a dead-letter topic, with headers that give its
@@ -71,9 +74,8 @@ use work::Shared;
 ///
 /// Dropping the runner stops it in the background, like [`Runner::stop`].
 pub struct Runner {
-    stop: watch::Sender<bool>,
+    handle: RunnerHandle,
     task: JoinHandle<Result<(), RunError>>,
-    shared: Arc<Shared>,
 }
 
 impl Runner {
@@ -82,9 +84,9 @@ impl Runner {
     /// This method is cancel safe: stopping continues in the background.
     ///
     /// # Errors
-    /// If the runner had already failed, or the final commit fails.
+    /// If the runner had already failed, the final commit fails, or a partition could not be read.
     pub async fn stop(self) -> Result<RunnerStats, RunError> {
-        self.stop.send_replace(true);
+        self.handle.stop();
         self.wait().await
     }
 
@@ -95,22 +97,40 @@ impl Runner {
     ///
     /// # Errors
     /// Returns the error that stopped the runner.
-    pub async fn wait(self) -> Result<RunnerStats, RunError> {
-        self.task.await.unwrap_or(Err(RunError::Lost))?;
-        Ok(self.shared.policy.counters.stats())
+    pub async fn wait(mut self) -> Result<RunnerStats, RunError> {
+        (&mut self.task).await.unwrap_or(Err(RunError::Lost))?;
+        Ok(self.stats())
+    }
+
+    /// Returns a handle, with which other tasks can observe and stop the runner.
+    #[must_use]
+    pub fn handle(&self) -> RunnerHandle {
+        self.handle.clone()
+    }
+
+    /// Returns the runner's health, lag, counters and events.
+    #[must_use]
+    pub fn monitor(&self) -> Monitor {
+        self.handle.monitor()
     }
 
     /// Returns the runner's current counters.
     #[must_use]
     pub fn stats(&self) -> RunnerStats {
-        self.shared.policy.counters.stats()
+        self.handle.stats()
     }
 
     /// Returns whether the runner is paused because the handler reported that a service it depends
     /// on is down.
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.shared.policy.breaker.is_open()
+        self.handle.is_paused()
+    }
+}
+
+impl Drop for Runner {
+    fn drop(&mut self) {
+        self.handle.stop();
     }
 }
 

@@ -3,25 +3,19 @@
 //! Handler calls finish out of order, but a committed offset covers all earlier records. So the
 //! output of a record waits here until all earlier records of its partition are finished too. One
 //! task commits whatever is ready, one transaction after the other. If a transaction aborts, the
-//! consumer delivers its records again, and their old output is dropped.
+//! consumer delivers its records again, and their old output is dropped. A rebalance waits for the
+//! records here, like for any others that are in use.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicPartition};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use tracing::warn;
+use tokio::time::sleep;
 
-use super::in_flight::InFlight;
 use crate::cluster::Backoff;
-use crate::consumer::ConsumerHandle;
-use crate::{
-    ConsumerRecord, ListenerFuture, RebalanceListener, Record, TransactionError,
-    TransactionalProducer,
-};
+use crate::{ConsumerHandle, ConsumerRecord, Record, TransactionError, TransactionalProducer};
 
 /// The runner takes no more records while this many bytes wait for a transaction.
 const BYTES_MAX: usize = 16 << 20;
@@ -56,10 +50,8 @@ impl Outbox {
             RECORD_BYTES + data.chain(outputs.iter().map(Record::buffer_bytes)).sum::<usize>();
         let mut state = self.state.locked();
         // Check under the lock, so that an outdated record cannot replace its redelivered copy.
-        if input.is_owned() {
-            let partition =
-                TopicPartition { topic: input.topic.clone(), partition: input.partition };
-            let waiting = state.partitions.entry(partition).or_default();
+        if input.cursor().is_current() {
+            let waiting = state.partitions.entry(input.topic_partition()).or_default();
             waiting.insert(input.offset, Arc::new(Handled { input, outputs, bytes }));
             state.bytes += bytes;
         }
@@ -98,10 +90,7 @@ impl Outbox {
             self.wait_until(|| !self.ready().is_empty()).await;
             match self.commit(&mut producer, &consumer).await {
                 Ok(()) => backoff = Backoff::long(),
-                Err(error) if error.is_retriable() => {
-                    warn!(err = ?error, "transaction failed, retrying");
-                    sleep(backoff.next()).await;
-                }
+                Err(error) if error.is_retriable() => sleep(backoff.next()).await,
                 Err(error) => return error,
             }
             self.wake();
@@ -109,7 +98,7 @@ impl Outbox {
     }
 
     /// Drops the records that are committed or outdated, and wakes the tasks that wait for that.
-    fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.ready();
         self.changed.send_replace(());
     }
@@ -135,10 +124,14 @@ impl Outbox {
     fn ready(&self) -> Vec<Arc<Handled>> {
         let (mut state, mut ready, mut bytes) = (self.state.locked(), Vec::new(), 0);
         state.partitions.retain(|_, waiting| {
-            waiting.retain(|_, handled| handled.input.is_owned());
+            waiting.retain(|_, handled| handled.input.cursor().is_current());
             let Some(any) = waiting.values().next().cloned() else { return false };
-            *waiting = waiting.split_off(&any.input.first_unmarked(&[]));
-            let end = any.input.first_unmarked(&Vec::from_iter(waiting.keys().copied()));
+            *waiting = waiting.split_off(&any.input.cursor().first_unmarked(&[]));
+            let end = any.input.cursor().first_unmarked(&Vec::from_iter(waiting.keys().copied()));
+            // Behind a record that was dropped unfinished, nothing can commit any more.
+            if any.input.cursor().abandoned().is_some() {
+                return false;
+            }
             ready.extend(waiting.range(..end).map(|(_, handled)| Arc::clone(handled)));
             bytes += waiting.values().map(|handled| handled.bytes).sum::<usize>();
             !waiting.is_empty()
@@ -153,35 +146,5 @@ impl Outbox {
             // `changed` cannot fail, because `self` keeps the watch channel's sender alive.
             let _ = changed.changed().await;
         }
-    }
-}
-
-/// Commits the handled records of revoked partitions, so that their next owner need not repeat them.
-pub(super) struct FlushOnRevoke {
-    pub(super) in_flight: InFlight,
-    pub(super) outbox: Outbox,
-    /// The time for the running calls and the commit together.
-    pub(super) within: Duration,
-}
-
-impl RebalanceListener for FlushOnRevoke {
-    fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        self.outbox.wake();
-        self.in_flight.assigned(partitions)
-    }
-
-    fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        let drained = self.in_flight.revoked(partitions);
-        let flushed = async {
-            drained.await;
-            self.outbox.flush().await;
-        };
-        // After a timeout, the transaction either aborts or makes the next owner wait.
-        Box::pin(async { _ = timeout(self.within, flushed).await })
-    }
-
-    fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        self.outbox.wake();
-        self.in_flight.lost(partitions)
     }
 }

@@ -74,7 +74,7 @@ impl ReadRecord {
 /// feature, the span is disabled.
 pub(crate) fn send(record: &Record) -> Span {
     #[cfg(feature = "otel")]
-    if let Some(topic) = record.topic() {
+    if let Some(topic) = record.get_topic() {
         let span = tracing::info_span!(
             "send",
             otel.name = Empty,

@@ -101,7 +101,9 @@ fn next_step(error: &Error) -> Option<String> {
         Error::UnknownPartition { topic, .. } => {
             return Some(format!("list its partitions: tidelog topic describe {topic}"));
         }
-        Error::OtherCluster { .. } => "check which brokers are selected: tidelog context show",
+        Error::OtherCluster { .. } | Error::WrongAddress { is_bootstrap: true, .. } => {
+            "check which brokers are selected: tidelog context show"
+        }
         Error::NotFormed { .. } => {
             "if all brokers in initial_brokers are running, try again in a few seconds; otherwise start the others"
         }

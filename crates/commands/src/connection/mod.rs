@@ -5,6 +5,7 @@ pub(crate) mod offsets;
 mod risks;
 mod topics;
 mod unconfirmed;
+mod warnings;
 mod wrong_port;
 
 use std::sync::Once;
@@ -48,16 +49,27 @@ impl Access {
 
 /// Connects to the cluster selected by the flags, the environment or the context.
 pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
-    connect_in_rack(globals, "").await
+    // A command must not change a cluster other than the one that it has looked at.
+    connect_with(globals, |builder| builder.follow_bootstrap(false)).await
 }
 
-/// Like [`connect`], for a client that reads from the replicas in `rack`.
-pub(crate) async fn connect_in_rack(globals: &Globals, rack: &str) -> Result<Client, Failure> {
+/// Like [`connect`], for a command that streams records, and reads from the replicas in `rack`. It
+/// follows its bootstrap address to a restored or promoted cluster, and warns while it is stuck.
+pub(crate) async fn connect_streaming(globals: &Globals, rack: &str) -> Result<Client, Failure> {
+    let client = connect_with(globals, |builder| builder.rack(rack)).await?;
+    tokio::spawn(warnings::print(client.monitor().events(), globals.color()));
+    Ok(client)
+}
+
+async fn connect_with(
+    globals: &Globals,
+    set_up: impl FnOnce(ClientBuilder) -> ClientBuilder,
+) -> Result<Client, Failure> {
     let target = Target::find(globals)?;
     let within = globals.request_timeout();
-    let mut builder = Client::builder(&target.bootstrap)
+    let mut builder = set_up(Client::builder(&target.bootstrap))
         .client_id("tidelog-cli")
-        .rack(rack)
+        .retry_connect(false)
         .connect_timeout(CONNECT_TIMEOUT.min(within))
         .request_timeout(within);
     if let Some(cluster) = &target.cluster {
@@ -94,7 +106,7 @@ pub(crate) async fn can_log_in(globals: &Globals, name: &str, password: &str) ->
     let Ok(target) = Target::find(globals) else { return false };
     let login = Login::Password { user: name.to_owned(), password: password.to_owned() };
     let access = Access { tls: target.tls.clone(), login: Some(login) };
-    let builder = Client::builder(&target.bootstrap).client_id("tidelog-cli");
+    let builder = Client::builder(&target.bootstrap).client_id("tidelog-cli").retry_connect(false);
     let Ok(client) = access.configure(builder).connect().await else { return false };
     client.security().who_am_i().await.is_ok_and(|identity| identity.method == "password")
 }

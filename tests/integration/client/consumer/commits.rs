@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_client::{
-    CommitError, ErrorCode, ListenerFuture, Offset, OffsetCommit, RebalanceListener, StartPolicy,
-    TopicPartition,
+    AssignmentListener, BoxError, CommitError, ConsumerHandle, ErrorCode, Offset, OffsetCommit,
+    StartPolicy, TopicPartition,
 };
 use tokio::sync::Notify;
 
@@ -186,7 +186,7 @@ async fn closing_commits_a_first_position_that_was_still_being_looked_up() {
     // The listener keeps the consumer from starting until it is being closed.
     let gate = Arc::new(Notify::new());
     let consumer = builder(&cluster).await.start(StartPolicy::Latest);
-    let consumer = consumer.listener(Gated(Arc::clone(&gate))).build().await.unwrap();
+    let consumer = consumer.on_rebalance(Gated(Arc::clone(&gate))).build().await.unwrap();
     super::wait_until_owns(&cluster, &consumer, 1).await;
     let (closed, ()) = tokio::join!(biased; consumer.close(), async { gate.notify_one() });
     closed.unwrap();
@@ -210,8 +210,9 @@ async fn closing_commits_the_first_position_that_was_found_and_not_a_later_one()
 /// A listener whose `assigned` returns once it is notified.
 struct Gated(Arc<Notify>);
 
-impl RebalanceListener for Gated {
-    fn assigned<'a>(&'a self, _: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        Box::pin(self.0.notified())
+impl AssignmentListener for Gated {
+    async fn assigned(&self, _: &ConsumerHandle, _: &[TopicPartition]) -> Result<(), BoxError> {
+        self.0.notified().await;
+        Ok(())
     }
 }

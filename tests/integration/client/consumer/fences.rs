@@ -30,7 +30,9 @@ impl Fixture {
     async fn set(auto_commit: Option<Duration>) -> Self {
         let cluster = cluster(1, 2, 9);
         let (listener, busy) = RecordingListener::busy();
-        let mut first = builder(&cluster).await.listener(listener.clone());
+        // The fixture keeps unmarked records, for which a release would wait.
+        let first = builder(&cluster).await.drain_timeout(Duration::ZERO);
+        let mut first = first.on_rebalance(listener.clone());
         if let Some(interval) = auto_commit {
             first = first.auto_commit(interval);
         }
@@ -139,7 +141,7 @@ async fn the_first_position_does_not_undo_a_seek() {
     let cluster = cluster(1, 2, 9);
     reject(&cluster, 0, ErrorCode::StaleMemberEpoch);
     let (listener, busy) = RecordingListener::busy();
-    let first = builder(&cluster).await.start(StartPolicy::Latest).listener(listener.clone());
+    let first = builder(&cluster).await.start(StartPolicy::Latest).on_rebalance(listener.clone());
     let mut first = first.build().await.unwrap();
     let rejected = "refused orders/0 9";
     group_is(&cluster, |group| group.position(rejected).is_some()).await;
@@ -178,7 +180,7 @@ async fn a_reset_and_reassigned_partition_is_released_immediately() {
 async fn a_deposed_coordinator_is_ignored() {
     let cluster = cluster(1, 2, 9);
     let listener = RecordingListener::default();
-    let first = builder(&cluster).await.listener(listener.clone()).build().await.unwrap();
+    let first = builder(&cluster).await.on_rebalance(listener.clone()).build().await.unwrap();
     wait_until_owns(&cluster, &first, 2).await;
     // This response predates the first assignment.
     let outdated = {
@@ -210,7 +212,7 @@ async fn an_expired_member_recreated_by_a_delayed_join_rejoins() {
     for back in [0, 1] {
         let cluster = cluster(1, 1, 3);
         let listener = RecordingListener::default();
-        let first = builder(&cluster).await.listener(listener.clone()).build().await.unwrap();
+        let first = builder(&cluster).await.on_rebalance(listener.clone()).build().await.unwrap();
         wait_until_owns(&cluster, &first, 1).await;
         cluster.world.change(|state| {
             let group = state.group(GROUP);
@@ -231,7 +233,7 @@ async fn an_expired_member_recreated_by_a_delayed_join_rejoins() {
 async fn a_static_member_that_was_replaced_does_not_come_back() {
     let cluster = cluster(2, 1, 9);
     let listener = RecordingListener::default();
-    let first = builder(&cluster).await.instance_id("shelf-1").listener(listener.clone());
+    let first = builder(&cluster).await.instance_id("shelf-1").on_rebalance(listener.clone());
     let mut first = first.build().await.unwrap();
     let old = take(&mut first, 9).await;
     let mut second = builder(&cluster).await.instance_id("shelf-1").build().await.unwrap();
@@ -256,7 +258,7 @@ async fn close_fails_if_the_membership_ends_with_uncommitted_marks() {
     for (replaced, marked) in [(false, true), (true, true), (false, false)] {
         let cluster = cluster(1, 1, 3);
         let (listener, busy) = RecordingListener::busy();
-        let first = builder(&cluster).await.instance_id("shelf-1").listener(listener.clone());
+        let first = builder(&cluster).await.instance_id("shelf-1").on_rebalance(listener.clone());
         let mut first = first.build().await.unwrap();
         let records = take(&mut first, 3).await;
         records.iter().filter(|_| marked).for_each(|record| record.mark());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use tidelog_client::{
-    ConsumeError, Consumer, Error, ListenerFuture, Offset, Position, RebalanceListener,
+    AssignmentListener, BoxError, ConsumeError, Consumer, ConsumerHandle, Error, Offset, Position,
     StartPolicy, Timestamp, TopicPartition,
 };
 use tokio::time::{sleep, timeout};
@@ -287,7 +287,7 @@ async fn a_consumer_that_misses_the_processing_deadline_leaves_and_rejoins() {
     let deadline = Duration::from_millis(300);
     let listener = RecordingListener::default();
     let consumer = builder(&cluster).await.processing_deadline(Some(deadline));
-    let mut consumer = consumer.listener(listener.clone()).build().await.unwrap();
+    let mut consumer = consumer.on_rebalance(listener.clone()).build().await.unwrap();
     let records = take(&mut consumer, 3).await;
     records[0].mark();
     group_is(&cluster, |group| group.members.is_empty() && !group.gone.is_empty()).await;
@@ -348,12 +348,11 @@ async fn a_pattern_subscribes_to_what_it_matches() {
 /// A listener that is slow in `assigned`.
 struct Preparing(Arc<Busy>);
 
-impl RebalanceListener for Preparing {
-    fn assigned<'a>(&'a self, _: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        Box::pin(async {
-            self.0.entered.notify_one();
-            self.0.let_go.notified().await;
-        })
+impl AssignmentListener for Preparing {
+    async fn assigned(&self, _: &ConsumerHandle, _: &[TopicPartition]) -> Result<(), BoxError> {
+        self.0.entered.notify_one();
+        self.0.let_go.notified().await;
+        Ok(())
     }
 }
 
@@ -361,7 +360,7 @@ impl RebalanceListener for Preparing {
 async fn splitting_during_an_assignment_yields_one_stream_per_partition() {
     let cluster = cluster(1, 1, 6);
     let busy = Arc::new(Busy::default());
-    let consumer = builder(&cluster).await.listener(Preparing(Arc::clone(&busy)));
+    let consumer = builder(&cluster).await.on_rebalance(Preparing(Arc::clone(&busy)));
     let mut consumer = consumer.build().await.unwrap();
     timeout(TIMEOUT, busy.entered.notified()).await.unwrap();
     let mut partitions = consumer.partition_streams();
@@ -389,7 +388,7 @@ async fn a_consumer_closed_during_its_join_still_leaves() {
 async fn seeking_to_the_end_does_not_commit_the_end_for_a_new_group() {
     let cluster = cluster(1, 1, 9);
     let busy = Arc::new(Busy::default());
-    let consumer = builder(&cluster).await.listener(Preparing(Arc::clone(&busy)));
+    let consumer = builder(&cluster).await.on_rebalance(Preparing(Arc::clone(&busy)));
     let mut consumer = consumer.build().await.unwrap();
     timeout(TIMEOUT, busy.entered.notified()).await.unwrap();
     consumer.seek(&key(0), Position::Latest).await.unwrap();

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_client::{
-    Client, Consumer, ConsumerBuilder, ConsumerRecord, ListenerFuture, PartitionId,
-    RebalanceListener, StartPolicy, TopicName, TopicPartition,
+    AssignmentListener, BoxError, Client, Consumer, ConsumerBuilder, ConsumerHandle,
+    ConsumerRecord, PartitionId, StartPolicy, TopicName, TopicPartition,
 };
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -114,10 +114,9 @@ impl RecordingListener {
         (Self { busy: Some(Arc::clone(&busy)), ..Self::default() }, busy)
     }
 
-    fn tell(&self, what: &str, partitions: &[TopicPartition]) -> ListenerFuture<'_> {
+    fn tell(&self, what: &str, partitions: &[TopicPartition]) {
         let names = partitions.iter().map(|p| p.partition.to_string()).collect::<Vec<_>>();
         self.told.lock().unwrap().push(format!("{what} {}", names.join(" ")));
-        Box::pin(std::future::ready(()))
     }
 
     fn told(&self) -> Vec<String> {
@@ -125,23 +124,35 @@ impl RecordingListener {
     }
 }
 
-impl RebalanceListener for RecordingListener {
-    fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        self.tell("assigned", partitions)
+impl AssignmentListener for RecordingListener {
+    async fn assigned(
+        &self,
+        _: &ConsumerHandle,
+        partitions: &[TopicPartition],
+    ) -> Result<(), BoxError> {
+        self.tell("assigned", partitions);
+        Ok(())
     }
 
-    fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        let told = self.tell("revoked", partitions);
-        Box::pin(async move {
-            told.await;
-            if let Some(busy) = &self.busy {
-                busy.entered.notify_one();
-                busy.let_go.notified().await;
-            }
-        })
+    async fn revoked(
+        &self,
+        _: &ConsumerHandle,
+        partitions: &[TopicPartition],
+    ) -> Result<(), BoxError> {
+        self.tell("revoked", partitions);
+        if let Some(busy) = &self.busy {
+            busy.entered.notify_one();
+            busy.let_go.notified().await;
+        }
+        Ok(())
     }
 
-    fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        self.tell("lost", partitions)
+    async fn lost(
+        &self,
+        _: &ConsumerHandle,
+        partitions: &[TopicPartition],
+    ) -> Result<(), BoxError> {
+        self.tell("lost", partitions);
+        Ok(())
     }
 }

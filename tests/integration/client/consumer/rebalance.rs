@@ -11,11 +11,12 @@ use super::{
 async fn a_partition_is_released_before_its_next_owner_resumes_it() {
     let cluster = cluster(3, 2, 6);
     let listener = RecordingListener::default();
-    let first = builder(&cluster).await.listener(listener.clone());
+    let first = builder(&cluster).await.on_rebalance(listener.clone());
     let mut first = first.build().await.unwrap();
     let records = take(&mut first, 12).await;
     let marked = records.iter().filter(|record| record.offset < Offset(4));
     marked.for_each(|record| first.mark(record));
+    drop(records);
     let mut second = builder(&cluster).await.build().await.unwrap();
     // The second member gets partition 1, and starts after the first member's marked records.
     let records = take(&mut second, 2).await;
@@ -59,7 +60,7 @@ async fn a_revoked_partition_delivers_no_records() {
 async fn a_member_that_was_expired_loses_everything_and_joins_again() {
     let cluster = cluster(2, 1, 6);
     let listener = RecordingListener::default();
-    let consumer = builder(&cluster).await.listener(listener.clone());
+    let consumer = builder(&cluster).await.on_rebalance(listener.clone());
     let mut consumer = consumer.build().await.unwrap();
     let old = take(&mut consumer, 6).await;
     old[..2].iter().for_each(|record| record.mark());
@@ -88,7 +89,7 @@ async fn a_member_that_was_expired_loses_everything_and_joins_again() {
 async fn a_reset_group_resumes_under_a_new_assignment_epoch() {
     let cluster = cluster(1, 1, 9);
     let listener = RecordingListener::default();
-    let consumer = builder(&cluster).await.listener(listener.clone());
+    let consumer = builder(&cluster).await.on_rebalance(listener.clone());
     let mut consumer = consumer.build().await.unwrap();
     let old = take(&mut consumer, 9).await;
     old.iter().for_each(|record| record.mark());

@@ -7,9 +7,10 @@ use tidelog_types::batch::BatchView;
 use tidelog_types::{ErrorCode, Offset};
 
 use super::{Failure, Fetcher};
-use crate::fetch::check::Checker;
-use crate::fetch::{Chunk, FetchPosition, Reservation, Sink};
-use crate::{Error, Position, ReadError, ReadRecord, Until};
+use crate::admin::OffsetAt;
+use crate::fetch::{Chunk, FetchPosition, Fetched, Reservation, Sink};
+use crate::monitor::EventKind;
+use crate::{Admin, Error, OutOfRange, Position, ReadError, Until};
 
 impl<O: Sink> Fetcher<O> {
     /// Validates a fetch response and passes its records to the sink. Returns whether the fetcher
@@ -41,19 +42,14 @@ impl<O: Sink> Fetcher<O> {
             let (partition, offset) = (self.name.clone(), Some(start));
             return Err(ReadError::OffsetOutOfRange { partition, offset, message }.into());
         }
-        let checker = Checker {
-            partition: &self.name,
-            address,
-            decompressed_bytes_max: self.source.config.decompressed_bytes_max,
-            until: self.until,
-        };
-        let mut records = Vec::new();
+        let bytes_max = self.source.config.decompressed_bytes_max;
+        let mut records = Fetched::new(self.name.clone(), address, bytes_max, next, self.until);
         let mut bytes = 0;
         for batch in response.batches {
             bytes += batch.len() as u64;
             let epoch = BatchView::new(&batch).ok().map(|batch| batch.leader_epoch());
             let epoch = epoch.filter(|epoch| *epoch >= 0);
-            match checker.take(batch, next, &mut records) {
+            match records.push(batch, next) {
                 Ok(end) => (next, self.epoch) = (end, epoch),
                 Err(error) => {
                     // Deliver the valid records that came before the bad batch.
@@ -64,7 +60,7 @@ impl<O: Sink> Fetcher<O> {
             }
         }
         if end > next {
-            return Err(checker.gap(next, end).into());
+            return Err(records.gap(next, end).into());
         }
         self.next = Some(next);
         self.has_started |= bytes > 0 || next >= high_watermark;
@@ -84,13 +80,45 @@ impl<O: Sink> Fetcher<O> {
         &mut self,
         bytes: u64,
         high_watermark: Offset,
-        records: Result<Vec<ReadRecord>, ReadError>,
+        records: Result<Fetched, ReadError>,
     ) {
         self.window.received(bytes);
         let (partition, consumed) = (self.name.clone(), Arc::clone(&self.consumed));
         let read = Reservation { bytes, partition, consumed };
         let next = FetchPosition { offset: self.next.unwrap_or_default(), epoch: self.epoch };
         self.sink.put(Chunk { high_watermark, next, records, read });
+    }
+
+    /// Continues behind records that were deleted before they were read, if the application has allowed
+    /// that. Otherwise, returns `error`.
+    pub(super) async fn skip_deleted(&mut self, error: ReadError) -> Result<(), ReadError> {
+        let policy = self.source.config.out_of_range;
+        let ReadError::OffsetOutOfRange { offset: Some(next), .. } = error else {
+            return Err(error);
+        };
+        if policy == OutOfRange::Error {
+            return Err(error);
+        }
+        let (start, end) =
+            (self.look_up(OffsetAt::Earliest).await?, self.look_up(OffsetAt::Latest).await?);
+        // An offset past the end means that the log has lost records. Commits never move backwards,
+        // so only a reset of the group's offset can repair that.
+        if next >= start {
+            return Err(error);
+        }
+        let resumed = if policy == OutOfRange::Earliest { start } else { end };
+        let detail = format_args!("skipping from offset {next} to {resumed}");
+        self.source.reporter.report_in(&self.name, EventKind::RecordsSkipped, detail);
+        (self.next, self.epoch) = (Some(resumed), None);
+        self.sink.advance(end, resumed.into());
+        Ok(())
+    }
+
+    async fn look_up(&mut self, at: OffsetAt) -> Result<Offset, ReadError> {
+        let admin =
+            Admin::new(Arc::clone(&self.source.cluster)).isolation(self.source.config.isolation);
+        let listed = admin.list_offsets([(self.name.clone(), at)]).await.remove(0).1;
+        listed.map(|listed| listed.offset).map_err(|error| self.client(error))
     }
 
     /// Converts the gRPC status that ended a fetch stream to a `Failure`, which decides whether the

@@ -54,7 +54,9 @@ impl Sender {
         let is_silent = now >= heard + PROBE_DELAY;
         let is_slow = is_silent || now >= self.last_response + BUSY_LEADER_CHECK_DELAY;
         self.next_check = now + if is_slow { LEADER_CHECK_DELAY } else { LEADER_CHECK_INTERVAL };
-        let probe = is_silent && session.link.claim_probe(LEADER_CHECK_DELAY);
+        let probe = is_silent
+            && !session.link.channel.is_uploading()
+            && session.link.claim_probe(LEADER_CHECK_DELAY);
         self.leader_check =
             Some(Box::pin(check_leader(Arc::clone(&self.core), self.name.clone(), session, probe)));
     }
@@ -71,6 +73,7 @@ impl Sender {
             LeaderStatus::Dead(error) => {
                 // Closing the shared produce stream also notifies the other partitions that this
                 // broker leads.
+                session.link.channel.give_up();
                 session.link.fail(error.clone());
                 self.on_stream_failure(error);
             }
@@ -95,7 +98,7 @@ async fn check_leader(
         let call = |channel| async move {
             metadata_client(channel).describe_cluster(DescribeClusterRequest {}).await
         };
-        let asked = core.cluster.request(address, PROBE_TIMEOUT, call).await;
+        let asked = core.cluster.attempt(address, PROBE_TIMEOUT, call).await;
         // An error response still proves that the broker is alive.
         asked.err().filter(|error| !matches!(error, Error::Refused(_)))
     };

@@ -28,6 +28,7 @@ use super::window::{EncodedBatch, Identity, ResponseEffect, Window};
 use super::{Core, ProduceError, ProduceFailure};
 use crate::Error;
 use crate::cluster::{Leader, maybe};
+use crate::monitor::Stall;
 
 /// The producer has a backlog while more than one eighth of its buffer is in use.
 const BACKLOG_DIVISOR: usize = 8;
@@ -63,6 +64,8 @@ pub(super) struct Sender {
     /// The producer id and epoch that must be replaced before the next batch is sent.
     to_replace: Option<Identity>,
     last_error: Arc<Mutex<Option<Error>>>,
+    stall: Stall,
+    has_ended: bool,
 }
 
 /// The error that ends the task, because the partition can no longer be written.
@@ -96,6 +99,8 @@ impl Sender {
             probing: false,
             to_replace: None,
             last_error: Arc::default(),
+            stall: Stall::default(),
+            has_ended: false,
         }
     }
 
@@ -106,6 +111,7 @@ impl Sender {
                 break ended;
             }
         };
+        self.has_ended = true;
         let ended = ProduceError::new(error.clone(), false);
         // Remove the topic from the producer, unless the task of another partition already has. A
         // second removal could affect a new topic with the same name.
@@ -137,6 +143,7 @@ impl Sender {
         self.encode();
         self.send();
         self.update_turn();
+        self.update_stall();
         if self.window.is_empty() {
             if let Some(error) = self.topic_error() {
                 return Err(Ended(error));
@@ -261,6 +268,18 @@ impl Sender {
         }
     }
 
+    /// Reports a partition whose batches have waited for seconds without any acknowledgement.
+    fn update_stall(&mut self) {
+        let reporter = &self.core.ledger.reporter;
+        if self.window.is_empty() {
+            return self.stall.pause();
+        }
+        self.stall.fail(reporter, &self.name, || match &*self.last_error.locked() {
+            Some(error) => self.core.cluster.explain(error),
+            None => "the leader has not responded".to_owned(),
+        });
+    }
+
     fn has_space(&self) -> bool {
         self.window.len() < self.core.config.in_flight_max && !self.window.is_draining()
     }
@@ -337,7 +356,11 @@ impl Sender {
         match self.window.on_response(response.request, response.outcome) {
             ResponseEffect::Stale | ResponseEffect::Draining => {}
             ResponseEffect::Written(batch, written) => {
+                if self.failures > 0 {
+                    *self.last_error.locked() = None;
+                }
                 (self.failures, self.probing) = (0, false);
+                self.stall.end(&self.core.ledger.reporter, &self.name);
                 batch.promise.complete(Ok(written));
             }
             ResponseEffect::Drained(error) => {
@@ -369,8 +392,21 @@ impl Sender {
             oldest.map(|opened| opened + config.delivery_timeout),
             silent.then_some(self.next_check),
             self.turn.end(),
+            self.stall.report_at(),
         ];
         due.into_iter().flatten().min()
+    }
+}
+
+impl Drop for Sender {
+    /// If the task has panicked or lost its runtime, fails the records that would wait for it forever.
+    fn drop(&mut self) {
+        if !self.has_ended {
+            self.core.abandon();
+            let closed = ProduceError::new(ProduceFailure::Closed, false);
+            let unsent = self.partition.accumulator.locked().end(closed);
+            drop(unsent);
+        }
     }
 }
 

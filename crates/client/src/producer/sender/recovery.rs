@@ -23,6 +23,9 @@ const FAILURES_PER_REFRESH: u32 = 4;
 /// How many times to resend a batch that the broker rejected as corrupt. A retry can succeed if the
 /// batch was corrupted on the network.
 const CORRUPT_RETRIES: u32 = 3;
+/// The most pieces that a batch is split into to single out its invalid records. Each costs a round
+/// trip, and a topic may reject every record.
+const PIECES_MAX: u32 = 256;
 
 impl Sender {
     /// Fails the batches whose delivery timeout has expired.
@@ -157,7 +160,13 @@ impl Sender {
                 self.session = None;
                 self.retry(session.map(|session| session.leader), rejection.retry_after);
             }
-            Some(ErrorCode::MessageTooLarge) if self.split_oldest() => {}
+            Some(ErrorCode::MessageTooLarge) if self.split_oldest() => self.refresh_limit(),
+            // A transaction cannot commit without the invalid record anyway.
+            Some(ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp)
+                if self.core.scope.is_none() =>
+            {
+                self.single_out(reason);
+            }
             Some(ErrorCode::CorruptMessage) if self.failures < CORRUPT_RETRIES => {
                 self.retry(None, None);
             }
@@ -185,23 +194,38 @@ impl Sender {
         }
     }
 
-    /// Splits the oldest batch in two and resends it, after the broker rejected it as too large.
-    /// That happens if the topic's size limit was lowered after the batch was built. Returns
-    /// `false` if the batch cannot be split.
-    fn split_oldest(&mut self) -> bool {
-        let split = self.window.split_oldest(self.core.config.codec());
-        if !matches!(split, Ok(true)) {
-            return false;
+    /// Handles a batch with an invalid record. Halves it until that record is alone, so that the
+    /// others are written in order.
+    fn single_out(&mut self, reason: Error) {
+        if self.window.oldest_pieces() < PIECES_MAX && self.split_oldest() {
+            return;
         }
+        let Some(oldest) = self.window.take_oldest() else { return };
+        let failure = match oldest.records {
+            1 => ProduceFailure::Client(reason),
+            _ => ProduceFailure::BatchRejected(reason),
+        };
+        if self.window.reuse_sequence_of(&oldest) {
+            fail(oldest, failure);
+        } else {
+            self.fail_and_bump_epoch([oldest], &failure);
+        }
+    }
+
+    /// Splits the oldest batch in two, which the next step sends. Returns `false` if the batch cannot
+    /// be split.
+    fn split_oldest(&mut self) -> bool {
+        matches!(self.window.split_oldest(self.core.config.codec()), Ok(true))
+    }
+
+    /// Learns the topic's size limit, which may have been lowered after the batch was built.
+    fn refresh_limit(&self) {
         let (core, topic) = (Arc::clone(&self.core), self.name.topic.clone());
         let mut tasks = self.core.tasks.locked();
         // Each split spawns a metadata refresh. Remove finished tasks from the set first, so that
         // they don't accumulate.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move { core.refresh_topic(&topic).await });
-        drop(tasks);
-        self.prepare(Duration::ZERO, None);
-        true
     }
 
     /// Resends all batches after a backoff.

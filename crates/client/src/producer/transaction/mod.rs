@@ -28,8 +28,8 @@ use self::state::{Open, State};
 use super::config::Config;
 use super::{Delivery, Record};
 use crate::cluster::Cluster;
-use crate::consumer::ConsumerHandle;
-use crate::{Consumer, ConsumerRecord, Error};
+use crate::monitor::Monitor;
+use crate::{Consumer, ConsumerHandle, ConsumerRecord, Error};
 
 /// Writes records to several partitions, and commits a consumer's offsets with them, all or nothing.
 ///
@@ -62,6 +62,7 @@ use crate::{Consumer, ConsumerRecord, Error};
 /// ```
 pub struct TransactionalProducer {
     id: TransactionalId,
+    monitor: Monitor,
     state: Arc<Mutex<State>>,
 }
 
@@ -72,7 +73,8 @@ impl TransactionalProducer {
         id: TransactionalId,
     ) -> Result<Self, Error> {
         let state = State::init(cluster, config, id.clone()).await?;
-        Ok(Self { id, state: Arc::new(Mutex::new(state)) })
+        let monitor = Monitor(Arc::clone(&state.reporter));
+        Ok(Self { id, monitor, state: Arc::new(Mutex::new(state)) })
     }
 
     /// Begins a transaction, after the previous one has ended.
@@ -99,6 +101,12 @@ impl TransactionalProducer {
     /// As for [`Transaction::commit`].
     pub async fn resolve(&mut self) -> Result<(), TransactionError> {
         self.state.lock().await.resolve().await
+    }
+
+    /// Returns the producer's health, lag, counters and events.
+    #[must_use]
+    pub fn monitor(&self) -> Monitor {
+        self.monitor.clone()
     }
 
     /// Returns the transactional id.
@@ -139,12 +147,13 @@ impl Transaction<'_> {
     /// of [`Consumer::mark`], and mark each partition's records without leaving any out.
     ///
     /// If the transaction commits, so do the offsets. If it aborts, the consumer goes back to the
-    /// first unprocessed record of each of these partitions.
+    /// first unprocessed record of each of these partitions. A rebalance waits for the transaction.
     pub fn mark(&mut self, consumer: &Consumer, record: &ConsumerRecord) {
         self.mark_for(&consumer.handle(), record);
     }
 
-    pub(crate) fn mark_for(&mut self, consumer: &ConsumerHandle, record: &ConsumerRecord) {
+    /// Like [`Transaction::mark`], for a task that has only the consumer's handle.
+    pub fn mark_for(&mut self, consumer: &ConsumerHandle, record: &ConsumerRecord) {
         self.open().inputs.add(consumer, record);
     }
 

@@ -12,6 +12,7 @@ use super::{AbortCause, Scope, TransactionClient, TransactionError};
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::consumer::Inputs;
+use crate::monitor::{EventKind, Reporter, chain};
 use crate::producer::completion::Completion;
 use crate::producer::config::Config;
 use crate::producer::window::Identity;
@@ -20,6 +21,7 @@ use crate::producer::{Core, Delivery, Producer, Record};
 /// What a transactional producer keeps from one transaction to the next.
 pub(super) struct State {
     cluster: Arc<Cluster>,
+    pub(super) reporter: Arc<Reporter>,
     config: Config,
     calls: TransactionClient,
     id: TransactionalId,
@@ -60,11 +62,33 @@ impl State {
     ) -> Result<Self, Error> {
         let calls = TransactionClient::new(Arc::clone(&cluster));
         let identity = calls.init(&id, config.transaction_timeout, None).await?;
-        Ok(Self { cluster, config, calls, id, identity, producer: None, unresolved: None })
+        let reporter = cluster.reporter().component(format!("transactional producer {id}"));
+        Ok(Self {
+            cluster,
+            reporter,
+            config,
+            calls,
+            id,
+            identity,
+            producer: None,
+            unresolved: None,
+        })
     }
 
     /// Has the coordinator confirm the last decision, if it has not yet. Cancel safe.
     pub(super) async fn resolve(&mut self) -> Result<(), TransactionError> {
+        // Nothing may be waiting for the result, if the transaction or its commit was dropped.
+        self.try_resolve().await.inspect_err(|error| self.report(error))
+    }
+
+    fn report(&self, error: &TransactionError) {
+        match error {
+            TransactionError::Stopped { .. } => self.reporter.fail(chain(error)),
+            _ => self.reporter.report(EventKind::TransactionFailed, chain(error)),
+        }
+    }
+
+    async fn try_resolve(&mut self) -> Result<(), TransactionError> {
         self.resolve_commit().await?;
         let Some(Unresolved::Abort(refusal)) = &self.unresolved else { return Ok(()) };
         let refusal = refusal.clone();
@@ -124,10 +148,17 @@ impl State {
                 self.config.clone(),
                 self.identity,
                 scope,
+                Arc::clone(&self.reporter),
             ))
         };
         let producer = self.producer.clone().unwrap_or_else(start);
         self.producer.insert(producer).clone()
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        self.reporter.stop();
     }
 }
 
@@ -148,6 +179,7 @@ impl Open {
 
     pub(super) async fn commit(mut self) -> Result<(), TransactionError> {
         if let Err(cause) = self.prepare().await {
+            self.state.report(&TransactionError::Aborted(cause.clone()));
             return match self.abort().await {
                 Err(stopped @ TransactionError::Stopped { .. }) => Err(stopped),
                 _ => Err(TransactionError::Aborted(cause)),

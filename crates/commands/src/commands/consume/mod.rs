@@ -20,13 +20,13 @@ pub(crate) use stream::{consumed, print_records};
 
 use membership::Membership;
 
-use crate::connection::connect_in_rack;
+use crate::connection::connect_streaming;
 use crate::terminal::{Failure, Globals, Interrupt};
 
 /// Prints the records of topics.
 pub(crate) async fn run(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
     let membership = Membership::of(args, globals.zone())?;
-    let client = connect_in_rack(globals, args.rack.as_deref().unwrap_or_default()).await?;
+    let client = connect_streaming(globals, args.rack.as_deref().unwrap_or_default()).await?;
     // Without `--until`, treat a closed stdout like Ctrl-C, so that `consume | head` exits even if
     // no more records arrive. With `--until`, listen only for signals. The exit code must then say
     // whether all records were read, so any interrupt would make the command fail.

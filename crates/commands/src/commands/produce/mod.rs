@@ -17,7 +17,7 @@ pub(crate) use stdin::read as read_stdin;
 
 use sender::RecordSender;
 
-use crate::connection::{connect, limits};
+use crate::connection::{connect_streaming, limits};
 use crate::terminal::{Failure, Globals, Interrupt};
 
 /// The minimum size of the producer's buffer for unacknowledged records. A topic with a larger
@@ -28,7 +28,7 @@ const BUFFER_BYTES_MIN: usize = 32 << 20;
 pub(crate) async fn run(globals: &Globals, args: &ProduceArgs) -> Result<ExitCode, Failure> {
     let line_format = args.line_format().map_err(Failure::usage)?;
     let output = globals.output();
-    let client = connect(globals).await?;
+    let client = connect_streaming(globals, "").await?;
     // Describe the topic before reading stdin, so that a mistyped name does not consume any input.
     let limits = limits(&client, &args.topic).await?;
     let encoders = schemas::Encoders::fetch(&client, &args.topic, &args.schemas).await?;
@@ -49,5 +49,5 @@ pub(crate) async fn run(globals: &Globals, args: &ProduceArgs) -> Result<ExitCod
             sender.send_all(stdin::read(line_format, args.encoding())?, &mut interrupt).await?
         }
     }
-    sender.finish().await
+    sender.finish(&mut interrupt).await
 }

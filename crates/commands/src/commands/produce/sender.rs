@@ -2,8 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
+use std::pin::pin;
 use std::process::ExitCode;
+use std::time::Duration;
 
+use futures_util::FutureExt;
 use tidelog_client::{Delivery, ProduceError, ProduceFailure, Producer, Record, RecordMetadata};
 use tidelog_types::{TopicName, TopicPartition};
 use tokio::sync::mpsc::Receiver;
@@ -19,6 +22,9 @@ use crate::terminal::{Exit, Failure, Interrupt, Output, chain, plural};
 /// The maximum number of unacknowledged records. The producer's buffer already limits their total
 /// size, and this limits the memory used to track them.
 const IN_FLIGHT_MAX: usize = 64 * 1024;
+
+/// How long the records in flight may still take after a signal.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends records to one topic.
 ///
@@ -157,11 +163,21 @@ impl RecordSender {
         }
     }
 
-    /// Waits for all records in flight and prints the summary.
-    pub(super) async fn finish(mut self) -> Result<ExitCode, Failure> {
-        while let Some((line, delivery)) = self.in_flight.pop_front() {
-            let outcome = delivery.await;
-            self.collect(line, outcome)?;
+    /// Waits for all records in flight and prints the summary. After a signal, it waits only briefly.
+    pub(super) async fn finish(mut self, interrupt: &mut Interrupt) -> Result<ExitCode, Failure> {
+        let producer = self.producer.clone();
+        let give_up = async {
+            interrupt.requested().await;
+            // Closing fails the remaining deliveries, which report the outcome.
+            drop(producer.close(STOP_TIMEOUT).await);
+        };
+        let mut give_up = pin!(give_up.fuse());
+        while !self.in_flight.is_empty() {
+            tokio::select! {
+                biased;
+                (line, outcome) = next(&mut self.in_flight) => self.collect(line, outcome)?,
+                () = &mut give_up => {}
+            }
         }
         let acked = self.tally.acked();
         if !self.output.is_jsonl() && (acked > 0 || self.failure.is_none()) {
@@ -230,7 +246,7 @@ pub(crate) fn failure(line: u64, error: &ProduceError) -> Failure {
         ProduceFailure::TooLarge { .. } => {
             failure.next_step("split the record, or store the data elsewhere and send a reference")
         }
-        ProduceFailure::TimedOut { .. } => {
+        ProduceFailure::TimedOut { .. } | ProduceFailure::Closed => {
             failure.next_step("check `tidelog cluster health`, then try again")
         }
         _ => failure,

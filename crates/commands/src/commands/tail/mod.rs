@@ -10,7 +10,7 @@ use tidelog_types::{Offset, TopicName, TopicPartition};
 
 use crate::commands::consume::{BoundedReader, RecordFormat, Sink, consumed, print_records};
 use crate::connection::offsets::last_records;
-use crate::connection::{connect, select_partitions};
+use crate::connection::{connect_streaming, select_partitions};
 use crate::terminal::record::Consumed;
 use crate::terminal::{Failure, Globals, Interrupt};
 
@@ -39,7 +39,7 @@ pub(crate) struct TailArgs {
 
 /// Prints the last records of a topic and follows it.
 pub(crate) async fn run(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
-    let client = connect(globals).await?;
+    let client = connect_streaming(globals, "").await?;
     let mut interrupt = Interrupt::listen_with_stdout()?;
     let partitions = select_partitions(&client, &args.topic, &[]).await?;
     let ranges = interrupt.race(last_records(&client, &partitions, args.number)).await;

@@ -37,7 +37,7 @@ async fn each_kind_of_failure_has_its_own_outcome() {
     assert_eq!((stats.acked, stats.rejected, stats.retried, stats.lost), (2, 2, 4, 0));
     let letters = expect(&client.queue("jobs.dlq"), &["poison", "panic", "transient"]).await;
     let errors: Vec<_> = letters.iter().map(|letter| header(letter, "dlq.error")).collect();
-    assert_eq!(errors, ["no such user", "the handler panicked", "timed out"]);
+    assert_eq!(errors, ["no such user", "the handler panicked: a bug", "timed out"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

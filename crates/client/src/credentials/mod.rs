@@ -1,5 +1,8 @@
 //! The token or password that the client sends with every call.
 
+mod authorization;
+mod token;
+
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
@@ -8,12 +11,16 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::FutureExt;
 use tidelog_types::sync::MutexExt;
 use tokio::task::spawn_blocking;
 use tonic::codegen::http::HeaderValue;
 use tracing::debug;
 
-use crate::Error;
+pub(crate) use self::authorization::Authorization;
+pub use self::token::Token;
+use self::token::{Fetch, TokenCache};
+use crate::{BoxError, Error};
 
 /// The longest token. The limit stops the client from reading a large file that was given by
 /// mistake.
@@ -45,6 +52,7 @@ enum Source {
     Password { user: String, password: String },
     File(PathBuf),
     Provider(Provider),
+    Async(Fetch),
 }
 
 type Provider = Arc<dyn Fn() -> String + Send + Sync>;
@@ -68,26 +76,49 @@ impl Credentials {
     }
 
     /// A function that returns the current token. The client calls it whenever it starts a call or
-    /// opens a stream, so it must not block: renew the token in a task of your own.
+    /// opens a stream, so it must not block. See also [`Credentials::token_source`].
     pub fn token_provider(current: impl Fn() -> String + Send + Sync + 'static) -> Self {
         Self(Source::Provider(Arc::new(current)))
     }
 
+    /// An async function that fetches a token, for example from an identity provider.
+    ///
+    /// The client keeps the token until a broker rejects it, or until four fifths of its
+    /// [lifetime](Token::expires_in) have passed. Then it fetches the next one in the background. If
+    /// that fails or takes more than 10 s, the client keeps the old token and tries again.
+    ///
+    /// ```no_run
+    /// # async fn log_in() -> std::io::Result<(String, std::time::Duration)> { unimplemented!() }
+    /// use tidelog_client::{Credentials, Token};
+    ///
+    /// let credentials = Credentials::token_source(|| async {
+    ///     let (text, lifetime) = log_in().await?;
+    ///     Ok(Token::new(text).expires_in(lifetime))
+    /// });
+    /// ```
+    pub fn token_source<F>(fetch: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Token, BoxError>> + Send + 'static,
+    {
+        Self(Source::Async(Arc::new(move || fetch().boxed())))
+    }
+
     /// Checks the credentials, and reads the token file if there is one.
-    pub(crate) async fn load(self) -> Result<Authorization, Error> {
+    pub(crate) async fn load(self) -> Result<Secret, Error> {
         match self.0 {
-            Source::Token(token) => bearer(&token).map(Authorization::Fixed).map_err(unusable),
+            Source::Token(token) => bearer(&token).map(Secret::Fixed).map_err(unusable),
             Source::Password { user, password } => {
-                basic(&user, &password).map(Authorization::Fixed).map_err(unusable)
+                basic(&user, &password).map(Secret::Fixed).map_err(unusable)
             }
             Source::File(path) => {
                 let header = read_in_background(&path).await?;
                 if !path.is_file() {
-                    return Ok(Authorization::Fixed(header));
+                    return Ok(Secret::Fixed(header));
                 }
-                Ok(Authorization::File { path, last: Mutex::new(header) })
+                Ok(Secret::File { path, last: Mutex::new(header) })
             }
-            Source::Provider(current) => Ok(Authorization::Provider(current)),
+            Source::Provider(current) => Ok(Secret::Provider(current)),
+            Source::Async(fetch) => Ok(Secret::Source(Arc::new(TokenCache::new(fetch)))),
         }
     }
 }
@@ -99,20 +130,22 @@ impl fmt::Debug for Credentials {
             Source::Password { user, .. } => write!(f, "Credentials::password({user:?}, ***)"),
             Source::File(path) => write!(f, "Credentials::token_file({path:?})"),
             Source::Provider(_) => f.write_str("Credentials::token_provider(..)"),
+            Source::Async(_) => f.write_str("Credentials::token_source(..)"),
         }
     }
 }
 
-/// The source of a connected client's `authorization` header.
-pub(crate) enum Authorization {
+/// Credentials that have been checked.
+pub(crate) enum Secret {
     Fixed(HeaderValue),
     File { path: PathBuf, last: Mutex<HeaderValue> },
     Provider(Provider),
+    Source(Arc<TokenCache>),
 }
 
-impl Authorization {
-    /// Returns the header for a call that starts now.
-    pub(crate) async fn header(&self) -> Result<HeaderValue, Error> {
+impl Secret {
+    /// Returns the `authorization` header for a call that starts now.
+    async fn header(&self) -> Result<HeaderValue, Error> {
         match self {
             Self::Fixed(header) => Ok(header.clone()),
             Self::File { path, last } => {
@@ -126,6 +159,7 @@ impl Authorization {
             Self::Provider(current) => {
                 bearer(&current()).map_err(|reason| unusable(format!("token provider: {reason}")))
             }
+            Self::Source(cache) => cache.header().await,
         }
     }
 }
