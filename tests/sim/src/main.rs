@@ -15,10 +15,14 @@
 //! 3. For the last third of the load all faults are healed, and the cluster must recover.
 //! 4. The `invariants` are checked against the history, the trace and the disks.
 //!
+//! `application` is a separate scenario, in which the brokers are healthy and the Rust client's
+//! application and network are not.
+//!
 //! A run with too few acks or faults is *void*: it violated nothing, but is inconclusive.
 //! `canaries` injects known bugs to show that the invariants can fail, and `report` runs all checks
 //! to generate `docs/reliability.md`.
 
+mod application;
 mod bandwidth;
 mod canaries;
 mod cluster;

@@ -16,6 +16,7 @@ use rand::rngs::StdRng;
 
 use tidelog_types::canary::{Canary, plant};
 
+use crate::application;
 use crate::canaries;
 use crate::history::{Shared, Violation};
 use crate::logs;
@@ -58,6 +59,9 @@ struct Arguments {
     /// Like --only-queues, for compacted topics, some with transactions, tiering or a replaced broker
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "replace", "every_workload"])]
     only_compaction: bool,
+    /// Run the Rust client under a difficult application and network, on healthy brokers
+    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "replace", "every_workload"])]
+    only_application: bool,
     /// Wipe a disk in every seed, and replace that broker under further faults
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined"])]
     replace: bool,
@@ -125,6 +129,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = flag.or(arguments.only_mirror.then_some("--only-mirror"));
     let flag = flag.or(arguments.only_tiering.then_some("--only-tiering"));
     let flag = flag.or(arguments.only_compaction.then_some("--only-compaction"));
+    let flag = flag.or(arguments.only_application.then_some("--only-application"));
     let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
@@ -156,13 +161,16 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_tiering();
     } else if arguments.only_compaction {
         plan.focus_on_compaction();
+    } else if arguments.only_application {
+        plan.focus_on_application();
     } else if arguments.replace {
         plan.add_replacement();
     }
     let history = Shared::default();
     end_at_a_panic(seed, &plan, &history, &trace, arguments.trace.clone());
     let clocks = mad_turmoil::time::SimClocksGuard::init();
-    let verdict = simulation::run(&plan, &trace, &history);
+    let run = if arguments.only_application { application::run } else { simulation::run };
+    let verdict = run(&plan, &trace, &history);
     drop(clocks);
 
     let text = trace.look(str::to_owned);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use turmoil::Sim;
 
+use crate::application::FINISHED;
 use crate::cluster::{CLIENTS, Machine, Storms};
 use crate::combined::ACCOUNTED;
 use crate::faults::{Injector, Kind};
@@ -93,12 +94,22 @@ pub(crate) struct Report {
     workloads: Vec<&'static str>,
     has_only_keys: bool,
     has_only_combined: bool,
+    /// The scenario and the counters of a run with `--only-application`.
+    application: Option<(String, Figures)>,
     simulated: Duration,
 }
 
 impl Report {
+    pub(crate) fn of_application(scenario: String, figures: Figures, simulated: Duration) -> Self {
+        Self { application: Some((scenario, figures)), simulated, ..Self::default() }
+    }
+
     /// Returns why the run is void (inconclusive), if it is.
     pub(crate) fn void(&self) -> Option<String> {
+        if let Some((_, figures)) = &self.application {
+            let has_few = figures.get(FINISHED).unwrap_or(0) < MESSAGES_MIN;
+            return has_few.then(|| "too few records".to_owned());
+        }
         let fired: u32 = self.fired.values().sum();
         let why = |few: bool, what: &str| few.then(|| format!("too few {what}"));
         let has_few_acks = match self.has_only_keys {
@@ -113,6 +124,9 @@ impl Report {
 impl Report {
     /// Converts the statistics to counters that can be summed over runs.
     pub(crate) fn figures(&self) -> Figures {
+        if let Some((_, figures)) = &self.application {
+            return figures.clone();
+        }
         let mut figures = self.kafka.clone();
         figures.add(self.transactions.clone());
         figures.add(self.queues.clone());
@@ -157,6 +171,10 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { acked, read, fired, changes, to_join, to_leave, worst_days, simulated, .. } =
             self;
+        if let Some((scenario, figures)) = &self.application {
+            let finished = figures.get(FINISHED).unwrap_or(0);
+            return write!(f, "{scenario}, {finished} {FINISHED} in {simulated:?}");
+        }
         write!(f, "{acked} acked, {read} read, faults {fired:?}")?;
         if let Some(acked) = self.kafka.get("Kafka records acked") {
             let read = self.kafka.get("Kafka records read").unwrap_or(0);
@@ -201,14 +219,7 @@ pub(crate) struct Verdict {
 /// Runs `plan`, recording what clients observe in `history`.
 pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
     trace.at(Duration::ZERO, format_args!("plan {plan}"));
-    let mut sim = turmoil::Builder::new()
-        .rng_seed(plan.seed)
-        .simulation_duration(plan.end + OVERTIME_MAX)
-        .tick_duration(TICK)
-        .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(Duration::from_millis(plan.latency_ms_max))
-        .tcp_capacity(4096)
-        .build();
+    let mut sim = new_sim(plan, plan.end + OVERTIME_MAX);
     TornTailWaits::listen(history.clone(), plan.heal);
     let storms = Storms::default();
     let store = SimStore::new(plan, history, trace);
@@ -271,11 +282,24 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         tiering: history.tiering.clone(),
         has_only_keys: plan.has_only_keys,
         has_only_combined: plan.has_only_combined,
+        application: None,
         excused_waits: history.torn_tail_waits.count(),
         workloads: workloads::of(plan),
         simulated: sim.elapsed(),
     };
     Verdict { violations: invariants::check(&history, trace), report }
+}
+
+/// Creates the simulated network of `plan`. A run that takes longer than `duration_max` fails.
+pub(crate) fn new_sim<'a>(plan: &Plan, duration_max: Duration) -> Sim<'a> {
+    turmoil::Builder::new()
+        .rng_seed(plan.seed)
+        .simulation_duration(duration_max)
+        .tick_duration(TICK)
+        .min_message_latency(Duration::from_millis(1))
+        .max_message_latency(Duration::from_millis(plan.latency_ms_max))
+        .tcp_capacity(4096)
+        .build()
 }
 
 /// Adds all clients on a single host. The simulation polls every host in every step, so a host per
