@@ -1,10 +1,11 @@
 //! The Rust implementations of the four services.
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
-use tidelog_client::{Client, Record, StartPolicy};
-use tokio::signal::unix::{SignalKind, signal};
+use tidelog_client::typed::Json;
+use tidelog_client::{Client, StartPolicy, shutdown_signal};
 use tokio::task::block_in_place;
 
 use crate::Error;
@@ -84,15 +85,13 @@ pub(crate) async fn run(kind: Kind, args: &Args) -> Result<(), Error> {
 
 async fn create_orders(client: &Client, args: &Args, journal: &mut Journal) -> Result<(), Error> {
     let producer = client.producer().build().await?;
+    let orders = producer.typed(args.topic.as_str(), Json)?;
     for number in 0..args.orders {
         let product = format!("product{}", FIRST_PRODUCT + number % args.products);
         let event = Event::order_created("user123", product, QUANTITY);
         let order = &event.data;
         // Key by product, so that one consumer applies all stock changes of a product in order.
-        let record = Record::to(args.topic.as_str())
-            .key(order.product_id.clone())
-            .value(serde_json::to_vec(&event)?);
-        producer.send(record).await?;
+        orders.send(&order.product_id, &event).await?;
         let (product_id, quantity) = (Some(order.product_id.clone()), Some(order.quantity));
         let entry = |_: &_| Entry { product_id, quantity, ..Entry::default() };
         block_in_place(|| journal.record(&event.event_id, entry))?;
@@ -108,33 +107,30 @@ async fn consume(
     args: &Args,
     mut handle: impl FnMut(&Event) -> std::io::Result<()>,
 ) -> Result<(), Error> {
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut stop = pin!(shutdown_signal()?);
     let topics = [args.topic.as_str()];
     let consumer = client.consumer(&args.group).topics(topics).start(StartPolicy::Earliest);
-    let mut consumer = consumer.build().await?;
+    let mut events = consumer.build().await?.typed::<Event, _>(Json);
     loop {
         let received = tokio::select! {
             biased;
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
-            received = consumer.recv() => received,
+            () = &mut stop => break,
+            received = events.recv() => received,
         };
         match received {
-            Ok(Some(record)) => {
-                let event: Event = serde_json::from_slice(record.value.as_deref().unwrap_or(b""))?;
+            Ok(Some(event)) => {
                 if event.kind == ORDER_CREATED {
                     block_in_place(|| handle(&event))?;
                 }
                 // The record is redelivered only if this process crashes before the next commit.
-                consumer.mark(&record);
+                event.mark();
             }
             Ok(None) => return Err("the consumer has ended".into()),
             Err(err) if err.is_retriable() => eprintln!("retrying: {}", tidelog::chain(&err)),
             Err(err) => return Err(err.into()),
         }
     }
-    Ok(consumer.close().await?)
+    Ok(events.close().await?)
 }
 
 fn update_inventory(journal: &mut Journal, event: &Event) -> std::io::Result<()> {

@@ -273,7 +273,7 @@ func subscribe(conn grpc.ClientConnInterface, group, topic string, stop <-chan s
 		batch := response.GetRecords()
 		for _, fetched := range batch.GetRecords() {
 			handle(place{batch.Partition, fetched.Offset}, record{string(fetched.Record.Key), string(fetched.Record.Value)})
-			ack := &pb.SubscribeAck{Topic: batch.Topic, Partition: batch.Partition, Offsets: []int64{fetched.Offset}}
+			ack := &pb.SubscribeAck{Topic: batch.Topic, Partition: batch.Partition, Offsets: []int64{fetched.Offset}, GrantedEpoch: batch.GrantedEpoch}
 			send(&pb.SubscribeRequest{Request: &pb.SubscribeRequest_Ack{Ack: ack}})
 			send(&pb.SubscribeRequest{Request: &pb.SubscribeRequest_Credit{Credit: &pb.SubscribeCredit{Records: 1}}})
 		}

@@ -170,7 +170,8 @@ async function consume(cluster, group, topic, stop, handle) {
         for (const { offset, record } of batch ? batch.records : []) {
           handle(batch.partition, offset, record);
           if (stop.aborted) continue;
-          stream.write({ ack: { topic, partition: batch.partition, offsets: [offset] } });
+          const { partition, granted_epoch } = batch;
+          stream.write({ ack: { topic, partition, granted_epoch, offsets: [offset] } });
           stream.write({ credit: { records: 1 } });
         }
       }

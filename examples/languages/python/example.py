@@ -154,7 +154,10 @@ def consume(cluster, group, topic, stop, handle):
                 for fetched in batch.records:
                     handle(batch.partition, fetched.offset, fetched.record)
                     ack = group_pb2.SubscribeAck(
-                        topic=batch.topic, partition=batch.partition, offsets=[fetched.offset]
+                        topic=batch.topic,
+                        partition=batch.partition,
+                        offsets=[fetched.offset],
+                        granted_epoch=batch.granted_epoch,
                     )
                     asked.put(group_pb2.SubscribeRequest(ack=ack))
                     credit = group_pb2.SubscribeCredit(records=1)

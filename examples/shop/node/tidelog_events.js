@@ -58,8 +58,8 @@ async function consume(brokers, group, topic, stop, handle) {
           if (stop.aborted) break;
           await handle(JSON.parse(record.value));
           if (stop.aborted) break;
-          const { topic: from, partition } = batch;
-          stream.write({ ack: { topic: from, partition, offsets: [offset] } });
+          const { topic: from, partition, granted_epoch } = batch;
+          stream.write({ ack: { topic: from, partition, granted_epoch, offsets: [offset] } });
           stream.write({ credit: { records: 1 } });
         }
       }

@@ -59,6 +59,7 @@ def consume(brokers, group, topic, stop, credit=100):
                             break
                         yield json.loads(fetched.record.value)
                         done = {"topic": batch.topic, "partition": batch.partition}
+                        done["granted_epoch"] = batch.granted_epoch
                         ack = group_pb2.SubscribeAck(**done, offsets=[fetched.offset])
                         asked.put(group_pb2.SubscribeRequest(ack=ack))
                         more = group_pb2.SubscribeCredit(records=1)

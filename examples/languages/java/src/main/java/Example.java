@@ -326,6 +326,7 @@ public final class Example {
                 .setTopic(batch.getTopic())
                 .setPartition(batch.getPartition())
                 .addOffsets(fetched.getOffset())
+                .setGrantedEpoch(batch.getGrantedEpoch())
                 .build();
         Group.SubscribeCredit credit = Group.SubscribeCredit.newBuilder().setRecords(1).build();
         // `stop` comes from another thread, and a stream takes one at a time.
