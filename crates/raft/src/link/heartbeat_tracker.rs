@@ -12,8 +12,9 @@ use tokio::time::Instant;
 /// How long a silent leader's report of lagging voters stays valid.
 const REPORT_VALID_FOR: Duration = Duration::from_secs(5);
 
-/// If a round of heartbeats is this late, the process has been paused or has stalled.
-const PAUSE_MIN: Duration = Duration::from_millis(1_250);
+/// If no round of heartbeats has started for this long, the process has been paused or has stalled. It
+/// is the default failure timeout, after which the peers replace this node's leaders.
+const PAUSE_MIN: Duration = Duration::from_millis(900);
 
 /// After a pause, a leader needs this long to learn whether it still leads.
 const PAUSE_SETTLES_IN: Duration = Duration::from_secs(2);
@@ -180,11 +181,11 @@ mod tests {
     async fn a_pause_shows_before_the_next_round_and_for_a_while_after_it() {
         let tracker = HeartbeatTracker::default();
         let mut seen = Vec::new();
-        for gap_ms in [500, 500, 2_500, 1_000, 1_000, 500] {
+        for gap_ms in [500, 800, 900, 800, 800, 500] {
             tracker.record_round();
             tokio::time::advance(Duration::from_millis(gap_ms)).await;
             seen.push(tracker.was_paused());
         }
-        assert_eq!(seen, [false, false, true, true, false, false]);
+        assert_eq!(seen, [false, false, true, true, true, false]);
     }
 }
