@@ -384,7 +384,7 @@ impl Cluster {
     /// `limit`.
     pub(crate) async fn restart_without_space(&mut self, id: NodeId) {
         self.worlds[&id].sim.as_ref().unwrap().limit(u64::MAX / 4);
-        let free_min = std::mem::replace(&mut self.free_min, u64::MAX);
+        let free_min = std::mem::replace(&mut self.free_min, u64::MAX / 4 * 3);
         let (node, server) = self.open_node(id).await;
         self.free_min = free_min;
         until("it knows", || node.space() == DiskSpace::VeryLow).await;
