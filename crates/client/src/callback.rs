@@ -10,8 +10,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::monitor::{EventKind, Reporter};
 
-/// A callback is reported whenever it has run for this much longer.
+/// A callback is reported when it has run for this long, and then at the interval.
 const SLOW: Duration = Duration::from_secs(30);
+const SLOW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long the application may run before the client's background tasks get a turn.
 pub(crate) const TIME_SLICE: Duration = Duration::from_millis(10);
@@ -30,17 +31,20 @@ pub(crate) async fn catch_panic<T>(callback: impl Future<Output = T>) -> Result<
 /// Like [`catch_panic`], and reports a slow callback under the name that `describe` returns.
 pub(crate) async fn supervise<T>(
     reporter: &Reporter,
+    kind: EventKind,
     describe: impl Fn() -> String,
     callback: impl Future<Output = T>,
 ) -> Result<T, String> {
     let (started, mut callback) = (Instant::now(), pin!(catch_panic(callback)));
+    let mut pause = SLOW;
     loop {
         tokio::select! {
             biased;
             result = &mut callback => return result,
-            () = sleep(SLOW) => {
+            () = sleep(pause) => {
+                pause = SLOW_INTERVAL;
                 let (name, seconds) = (describe(), started.elapsed().as_secs());
-                reporter.report(EventKind::SlowCallback, format_args!("{name}, for {seconds} s"));
+                reporter.report(kind, format_args!("{name}, for {seconds} s"));
             }
         }
     }

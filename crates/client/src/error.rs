@@ -139,7 +139,9 @@ pub enum Error {
         is_bootstrap: bool,
     },
     /// A background task has panicked, or its runtime was shut down.
-    #[error("a background task has panicked, or its runtime was shut down")]
+    #[error(
+        "the runtime was shut down before `close` was called, or a background task has panicked"
+    )]
     TaskEnded,
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tidelog_proto::v1::DescribeClusterResponse;
 use tidelog_types::ErrorCode;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Cluster, describe};
 use crate::Error;
@@ -40,8 +40,12 @@ impl Cluster {
         let deadline = Instant::now() + self.config.connect_timeout;
         let mut best: Option<Error> = None;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let error = match self.request_any(left.min(ROUND_MAX), describe).await {
+            let round = async {
+                self.wait_for_token(deadline).await?;
+                let left = deadline.saturating_duration_since(Instant::now());
+                self.request_any(left.min(ROUND_MAX), describe).await
+            };
+            let error = match round.await {
                 Ok(described) => return Ok(Some(described)),
                 Err(Error::Unreachable { tried }) if tried.iter().all(|it| it.is_other_cluster) => {
                     return Ok(None);
@@ -68,6 +72,14 @@ impl Cluster {
             best = Some(error);
             sleep(CONNECT_PAUSE).await;
         }
+    }
+
+    /// Keeps a token source that hangs from looking like a broker that does.
+    async fn wait_for_token(&self, deadline: Instant) -> Result<(), Error> {
+        let Some(authorization) = &self.authorization else { return Ok(()) };
+        let reason = "no token has arrived within the connect timeout".to_owned();
+        let header = timeout_at(deadline, authorization.header()).await;
+        header.map_err(|_| Error::Credentials { reason })?.map(drop)
     }
 
     /// Describes the cluster through the first broker that responds, and caches the broker list.

@@ -60,7 +60,7 @@ async fn check_topics(core: &Arc<Core>) -> Infallible {
     loop {
         tokio::select! {
             biased;
-            () = core.resubscribed.notified() => sleep(CHECK_INTERVAL).await,
+            () = core.topics_changed.notified() => sleep(CHECK_INTERVAL).await,
             () = sleep(pause) => {}
         }
         pause = core.cluster.metadata_age().max(MISSING_TOPIC_INTERVAL);

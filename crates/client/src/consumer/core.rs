@@ -40,8 +40,10 @@ pub(super) struct Core {
     pub(super) heartbeat_now: Notify,
     /// Notified when the application polls for records.
     pub(super) polled: Notify,
-    /// Notified when the application changes the subscription.
-    pub(super) resubscribed: Notify,
+    /// The name of the listener's last callback, unless it has returned.
+    pub(super) unfinished_callback: Mutex<Option<&'static str>>,
+    /// Notified when the application changes the subscription, or a topic may have been deleted.
+    pub(super) topics_changed: Notify,
     /// Orders the commits of a runner.
     pub(super) committing: tokio::sync::Mutex<()>,
     /// The result for `Consumer::close`, once the consumer has ended.
@@ -140,7 +142,8 @@ impl Core {
             responses: watch::Sender::new(0),
             heartbeat_now: Notify::new(),
             polled: Notify::new(),
-            resubscribed: Notify::new(),
+            unfinished_callback: Mutex::default(),
+            topics_changed: Notify::new(),
             committing: tokio::sync::Mutex::default(),
             outcome: watch::Sender::new(None),
         }
@@ -154,7 +157,7 @@ impl Core {
         let mut state = self.state.locked();
         state.subscription = (state.subscription.0 + 1, subscription);
         self.heartbeat_now.notify_one();
-        self.resubscribed.notify_one();
+        self.topics_changed.notify_one();
     }
 
     /// Names the log that a list of finished records belongs to.
@@ -163,8 +166,8 @@ impl Core {
     }
 
     /// The records of the owned partitions that the application has not processed.
-    pub(super) fn lag(&self) -> u64 {
-        self.owned().iter().filter_map(|cursor| cursor.lag().unprocessed).sum()
+    pub(super) fn lag(&self) -> Option<u64> {
+        self.owned().iter().map(|cursor| cursor.lag().unprocessed).sum()
     }
 
     /// An admin client that looks up offsets with the consumer's isolation level.

@@ -177,6 +177,9 @@ pub enum CommitError {
     /// The consumer has stopped because of this error.
     #[error("the consumer has failed")]
     Failed(#[source] Box<ConsumeError>),
+    /// The handle's consumer was closed or dropped.
+    #[error("the consumer is closed")]
+    Closed,
 }
 
 impl CommitError {
@@ -187,7 +190,7 @@ impl CommitError {
             Self::NotHeld { .. } => Kind::Invalid,
             Self::Refused { source, .. } => source.kind(),
             Self::TimedOut { .. } | Self::Leave(_) => Kind::Retry,
-            Self::Failed(_) => Kind::Fatal,
+            Self::Failed(_) | Self::Closed => Kind::Fatal,
         }
     }
 
@@ -212,7 +215,7 @@ impl CommitError {
                 *maybe_written
             }
             Self::TimedOut { .. } => true,
-            Self::Leave(_) | Self::Failed(_) => false,
+            Self::Leave(_) | Self::Failed(_) | Self::Closed => false,
         }
     }
 
@@ -223,7 +226,7 @@ impl CommitError {
             Self::Refused { source, .. } | Self::Leave(source) => source.code(),
             Self::TimedOut { source, .. } => source.as_ref()?.code(),
             Self::Failed(source) => source.code(),
-            Self::NotHeld { .. } => None,
+            Self::NotHeld { .. } | Self::Closed => None,
         }
     }
 }

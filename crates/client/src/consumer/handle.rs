@@ -12,7 +12,7 @@ use super::core::{Core, Subscription};
 use super::cursor::Pause;
 use super::{CommitError, ConsumeError};
 use crate::admin::OffsetAt;
-use crate::monitor::{Monitor, Reporter};
+use crate::monitor::{Health, Monitor, Reporter};
 use crate::{CommittedOffset, Error, IntoTopicName, OffsetCommit, Position, ReadPosition};
 
 /// A consumer's lag in one partition.
@@ -60,6 +60,9 @@ impl ConsumerHandle {
         if let Some(Err(failed @ CommitError::Failed(_))) = self.core.outcome.borrow().clone() {
             return Err(failed);
         }
+        if self.monitor().health() == Health::Stopped {
+            return Err(CommitError::Closed);
+        }
         let within = self.core.cluster.request_timeout();
         self.core.commit_marked(&self.core.owned(), within).await
     }
@@ -76,19 +79,21 @@ impl ConsumerHandle {
         &self,
         offsets: impl IntoIterator<Item = (TopicPartition, O)>,
     ) -> Result<(), CommitError> {
-        let (mut commits, mut missing) = (Vec::new(), None);
+        let (mut commits, mut ends, mut missing) = (Vec::new(), Vec::new(), None);
         for (partition, offset) in offsets {
             match self.core.cursor(&partition) {
                 Some(cursor) => {
                     let mut offset = offset.into();
                     offset.leader_epoch =
                         offset.leader_epoch.or_else(|| cursor.epoch_before(offset.offset));
+                    ends.push((Arc::clone(&cursor), offset.offset));
                     commits.push(Commit::new(cursor, offset));
                 }
                 None => drop(missing.get_or_insert(partition)),
             }
         }
         let outcome = self.core.commit(commits, self.core.cluster.request_timeout()).await;
+        ends.into_iter().for_each(|(cursor, end)| cursor.mark_below(end));
         match missing {
             Some(partition) => Err(CommitError::NotHeld { partition, maybe_written: false }),
             None => outcome,

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_types::TopicPartition;
+use tidelog_types::sync::MutexExt;
 
 use super::core::Core;
 use super::{ConsumeError, ConsumerHandle};
 use crate::BoxError;
 use crate::callback::supervise;
-use crate::monitor::chain;
+use crate::monitor::{EventKind, chain};
 
 /// Receives callbacks when partitions are assigned, revoked or lost. The callbacks run one at a time,
 /// and heartbeats continue while they run.
@@ -154,7 +155,10 @@ impl Core {
         };
         let call = listener(change, ConsumerHandle { core: Arc::clone(self) }, partitions);
         let describe = || format!("the callback `{callback}`");
-        let result = supervise(&self.session.reporter, describe, call).await;
+        *self.unfinished_callback.locked() = Some(callback);
+        let result =
+            supervise(&self.session.reporter, EventKind::SlowCallback, describe, call).await;
+        *self.unfinished_callback.locked() = None;
         let result = result.and_then(|returned| returned.map_err(|error| chain(&*error)));
         result.map_err(|reason| ConsumeError::Callback { callback, reason })
     }

@@ -109,6 +109,14 @@ impl Marks {
         self.insert(offset + 1..end);
     }
 
+    /// Marks all delivered records below `end` as processed.
+    pub(super) fn mark_below(&mut self, end: Offset) {
+        while !self.front.is_empty() && self.front.start < end.0 {
+            self.front.start = self.front.end.min(end.0);
+            self.pull_up();
+        }
+    }
+
     fn insert(&mut self, range: Range<u64>) {
         if !range.is_empty() {
             self.behind.insert(range.start, range.end);

@@ -43,6 +43,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use tidelog_types::TopicPartition;
+use tidelog_types::sync::MutexExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -301,8 +302,15 @@ impl Consumer {
         let after = core.config.rebalance_timeout + core.cluster.request_timeout() * 2;
         let mut outcome = core.outcome.subscribe();
         let ended = timeout(after, outcome.wait_for(Option::is_some)).await;
-        let timed_out = || {
-            CommitError::Leave(Box::new(Error::TimedOut { address: ANY_BROKER.to_owned(), after }))
+        let timed_out = || match *core.unfinished_callback.locked() {
+            Some(callback) => {
+                let reason = format!("it has not returned within {} ms", after.as_millis());
+                CommitError::Failed(Box::new(ConsumeError::Callback { callback, reason }))
+            }
+            None => CommitError::Leave(Box::new(Error::TimedOut {
+                address: ANY_BROKER.to_owned(),
+                after,
+            })),
         };
         ended.ok().and_then(|outcome| outcome.ok()?.clone()).unwrap_or_else(|| Err(timed_out()))
     }

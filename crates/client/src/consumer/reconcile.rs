@@ -36,6 +36,9 @@ pub(super) enum Step {
 pub(super) async fn reconcile(core: Arc<Core>) -> Result<Step, ConsumeError> {
     let group = core.calls.group();
     let changes = core.diff_assignment();
+    if !changes.reassigned.is_empty() || !changes.revoked.is_empty() {
+        core.topics_changed.notify_one();
+    }
     lose(&core, changes.reassigned).await?;
     if !changes.revoked.is_empty() {
         info!(%group, partitions = changes.revoked.len(), "partitions revoked");

@@ -92,8 +92,10 @@ kinds! {
     HandlerFailed, None, "handler failed";
     /// A handler has reported that a dependency is down.
     DependencyUnavailable, Degrades, "handler cannot proceed, retrying until it can";
-    /// A handler or a rebalance callback has been running for more than 30 s.
-    SlowCallback, None, "handler or callback is still running";
+    /// A handler has been running for more than 30 s.
+    SlowHandler, None, "handler is still running";
+    /// A rebalance callback has been running for more than 30 s, and holds up the assignment.
+    SlowCallback, Degrades, "rebalance callback is still running";
     /// A record was sent to a dead-letter topic or queue.
     DeadLettered, None, "record was dead-lettered";
     /// A dead letter cannot be written, and the runner retries.

@@ -79,7 +79,8 @@ impl Monitor {
 
     /// Returns how many records wait: for an acknowledgement (producer), to be processed (consumer,
     /// runner and worker), or to be delivered (reader). A consumer counts its own partitions, and a
-    /// worker its leased records. It is `None` for a client, and once the component is gone.
+    /// worker its leased records. It is `None` for a client, while the end of one of a consumer's
+    /// partitions is unknown, and once the component is gone.
     #[must_use]
     pub fn lag(&self) -> Option<u64> {
         self.0.lag()

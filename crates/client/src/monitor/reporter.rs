@@ -163,8 +163,12 @@ impl Reporter {
     }
 
     /// Sets how the lag is computed from the component's state.
-    pub(crate) fn measure_lag<T: Send + Sync + 'static>(&self, state: Weak<T>, lag: fn(&T) -> u64) {
-        *self.lag.locked() = Some(Box::new(move || state.upgrade().map(|state| lag(&state))));
+    pub(crate) fn measure_lag<T: Send + Sync + 'static, L: Into<Option<u64>> + 'static>(
+        &self,
+        state: Weak<T>,
+        lag: fn(&T) -> L,
+    ) {
+        *self.lag.locked() = Some(Box::new(move || lag(&*state.upgrade()?).into()));
     }
 
     pub(crate) fn count_records(&self, records: u64) {

@@ -53,7 +53,7 @@ pub(crate) use transaction::{TransactionClient, client as transaction_client};
 
 use self::core::{Core, new_identity};
 use self::topic::AppendError;
-use crate::monitor::Monitor;
+use crate::monitor::{EventKind, Monitor};
 use crate::{Error, trace};
 
 /// Writes records to topics. Clones are cheap, and share one buffer and one producer id.
@@ -241,6 +241,11 @@ impl Producer {
     pub async fn close(self, within: Duration) -> Result<(), ProduceError> {
         self.core().closed.store(true, Ordering::Release);
         let flushed = timeout(within, self.flush()).await;
+        if flushed.is_err() {
+            let detail =
+                format_args!("`close` has given up on them after {} ms", within.as_millis());
+            self.core().ledger.reporter.report(EventKind::RecordsFailed, detail);
+        }
         self.core().stop();
         flushed.unwrap_or_else(|_| Err(ProduceError::new(ProduceFailure::Closed, true)))
     }

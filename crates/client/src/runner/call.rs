@@ -65,7 +65,8 @@ impl Call {
         let (partition, offset, started) =
             (records[0].topic_partition(), records[0].offset, Instant::now());
         let describe = || format!("the handler of {partition} at offset {offset}");
-        let running = supervise(reporter, describe, (self.handler)(records));
+        let running =
+            supervise(reporter, EventKind::SlowHandler, describe, (self.handler)(records));
         let within = self.timeout.unwrap_or(FOREVER);
         let result = match timeout(within, running).await {
             Ok(Ok(result)) => result,

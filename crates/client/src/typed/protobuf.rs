@@ -35,9 +35,10 @@ impl<T: Message + Default> Decode<T> for Protobuf {
 
 impl Registry<Protobuf> {
     /// Says which message of the schema the values are. The default is `[0]`, the file's first message.
-    /// `[1, 0]` is the first message that is nested in its second one.
+    /// `[1, 0]` is the first message that is nested in its second one. If you set it, decoding
+    /// refuses other messages.
     pub fn message_indexes(mut self, indexes: impl Into<Vec<u32>>) -> Self {
-        self.message_indexes = indexes.into();
+        self.message_indexes = Some(indexes.into());
         self
     }
 }
@@ -45,7 +46,7 @@ impl Registry<Protobuf> {
 impl<T: Message> Encode<T> for Registry<Protobuf> {
     async fn encode(&self, topic: &TopicName, value: &T) -> Result<Bytes, CodecError> {
         // The count and the indexes are zigzag varints. An empty list stands for `[0]`.
-        let indexes = if self.message_indexes == [0] { &[][..] } else { &self.message_indexes };
+        let indexes = self.message_indexes.as_deref().filter(|it| *it != [0]).unwrap_or_default();
         let mut payload = Vec::with_capacity(value.encoded_len() + 1 + indexes.len());
         encode_varint(indexes.len() as u64 * 2, &mut payload);
         indexes.iter().for_each(|index| encode_varint(u64::from(*index) * 2, &mut payload));
@@ -61,8 +62,17 @@ impl<T: Message + Default> Decode<T> for Registry<Protobuf> {
             decode_varint(&mut rest)
                 .map_err(|_| CodecError::invalid("the message indexes are truncated"))
         };
-        for _ in 0..varint()? / 2 {
-            varint()?;
+        let indexes = (0..varint()? / 2).map(|_| Ok(varint()? / 2));
+        let mut indexes = indexes.collect::<Result<Vec<u64>, CodecError>>()?;
+        if indexes.is_empty() {
+            indexes.push(0);
+        }
+        let differs =
+            |own: &&Vec<u32>| own.iter().map(|it| u64::from(*it)).ne(indexes.iter().copied());
+        if let Some(own) = self.message_indexes.as_ref().filter(differs) {
+            return Err(CodecError::invalid(format!(
+                "the value is message {indexes:?}, not {own:?}"
+            )));
         }
         T::decode(rest).map_err(CodecError::invalid)
     }

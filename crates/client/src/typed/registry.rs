@@ -46,7 +46,7 @@ pub struct Registry<F> {
     registers: bool,
     /// The path to the message in a Protobuf schema.
     #[cfg(feature = "protobuf")]
-    pub(super) message_indexes: Vec<u32>,
+    pub(super) message_indexes: Option<Vec<u32>>,
     /// The id of the own schema, by topic.
     ids: Arc<Mutex<HashMap<TopicName, SchemaId>>>,
     #[cfg(feature = "avro")]
@@ -64,7 +64,7 @@ impl<F> Registry<F> {
             subject: None,
             registers: true,
             #[cfg(feature = "protobuf")]
-            message_indexes: vec![0],
+            message_indexes: None,
             ids: Arc::default(),
             #[cfg(feature = "avro")]
             writers: Arc::default(),

@@ -45,6 +45,7 @@ async fn a_revoked_partition_delivers_no_records() {
     let cluster = cluster(1, 2, 300);
     let mut first = builder(&cluster).await.build().await.unwrap();
     let kept = take(&mut first, 1).await;
+    kept[0].mark();
     let second = builder(&cluster).await.build().await.unwrap();
     wait_until_owns(&cluster, &second, 1).await;
     // Many records of partition 1 were buffered, but none of them is delivered.

@@ -6,6 +6,7 @@ use tidelog_types::sync::MutexExt;
 use super::{Cursor, Phase, State};
 use crate::consumer::finished::Finished;
 use crate::fetch::FetchPosition;
+use crate::monitor::EventKind;
 use crate::{PartitionLag, ReadPosition};
 
 impl Cursor {
@@ -15,6 +16,15 @@ impl Cursor {
             state.marks.mark(offset);
             (state.after_seek, state.has_progressed) = (false, true);
             self.release(&mut state, offset);
+        }
+    }
+
+    /// Records that the application has committed `end` itself, so that no earlier record needs a mark.
+    pub(in crate::consumer) fn mark_below(&self, end: Offset) {
+        let mut state = self.state.locked();
+        if state.committed.is_some_and(|committed| committed.offset >= end) && !state.after_seek {
+            state.marks.mark_below(end);
+            self.session.reporter.resolve(EventKind::CommitBlocked, Some(&self.partition));
         }
     }
 

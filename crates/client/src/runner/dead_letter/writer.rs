@@ -142,7 +142,8 @@ impl DeadLetterWriter {
                     return Ok(());
                 }
                 Err(error) if is_gone(&error) => {
-                    warn!(topic = %target, "dead-letter topic was deleted");
+                    reporter
+                        .report(EventKind::DeadLetterFailed, format_args!("{target} was deleted"));
                     self.ensure_target(reporter, topic).await?;
                 }
                 // The record is too large for the dead-letter topic, so write it without its value.

@@ -1,10 +1,13 @@
 //! Avro's binary encoding, with serde and the Avro project's crate.
 
+mod resolution;
+
 use std::fmt;
 use std::sync::Arc;
 
 use apache_avro::Schema;
 use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::schema::{Names, ResolvedSchema};
 use apache_avro::writer::datum::GenericDatumWriter;
 use bytes::Bytes;
 use serde::Serialize;
@@ -19,6 +22,9 @@ use crate::schemas::{SchemaFormat, SchemaId};
 
 /// Encodes any serde type that matches an Avro schema. A type must have the name of its record or enum in
 /// the schema, if necessary through `#[serde(rename)]`. Clones are cheap.
+///
+/// An `int` is an `i32`, and a `long` is an `i64`. A field of the type `bytes` needs
+/// `#[serde(with = "serde_bytes")]`. A union is an `Option` or an enum.
 ///
 /// By itself, it reads only values that were written with the same schema. In a [`Registry`], it
 /// resolves each writer's schema to its own, so fields can be added and removed.
@@ -36,6 +42,13 @@ struct Parsed {
     schema: Schema,
     /// The schemas that `schema` refers to.
     dependencies: Vec<Schema>,
+    names: Names,
+}
+
+impl Parsed {
+    fn all(&self) -> Vec<&Schema> {
+        self.dependencies.iter().chain([&self.schema]).collect()
+    }
 }
 
 impl Avro {
@@ -59,41 +72,29 @@ impl Avro {
         let text = schema.into();
         let (schema, dependencies) =
             Schema::parse_str_with_list(&text, dependencies).map_err(CodecError::invalid)?;
-        Ok(Self(Arc::new(Parsed { text, schema, dependencies })))
-    }
-
-    fn all(&self) -> Vec<&Schema> {
-        self.0.dependencies.iter().chain([&self.0.schema]).collect()
+        let parsed = Parsed { text, schema, dependencies, names: Names::new() };
+        let resolved =
+            ResolvedSchema::new_with_schemata(parsed.all()).map_err(CodecError::invalid)?;
+        let names = resolved.get_names().iter().map(|(name, it)| (name.clone(), (*it).clone()));
+        Ok(Self(Arc::new(Parsed { names: names.collect(), ..parsed })))
     }
 
     fn write<T: Serialize + ?Sized>(&self, value: &T) -> Result<Vec<u8>, CodecError> {
-        let writer = GenericDatumWriter::builder(&self.0.schema).schemata(self.all());
-        writer
-            .and_then(|writer| writer.build()?.write_ser_to_vec(&value))
-            .map_err(CodecError::invalid)
+        let writer = GenericDatumWriter::builder(&self.0.schema).schemata(self.0.all());
+        writer.and_then(|writer| writer.build()?.write_ser_to_vec(&value)).map_err(mismatch)
     }
 
     /// Reads bytes that `writer` has written.
-    fn read<T: DeserializeOwned>(&self, writer: &Self, mut bytes: &[u8]) -> Result<T, CodecError> {
-        let mut read = || {
-            let reader =
-                GenericDatumReader::builder(&writer.0.schema).writer_schemata(writer.all())?;
-            if Arc::ptr_eq(&self.0, &writer.0) {
-                return reader.build()?.read_deser(&mut bytes);
-            }
-            // The crate resolves schemas only for untyped values, and maps those to types by other rules.
-            // So convert the value to the own schema's encoding, and read that.
-            let reader = reader.reader_schema(&self.0.schema).reader_schemata(self.all())?;
-            let value = reader.build()?.read_value(&mut bytes)?;
-            let own = GenericDatumWriter::builder(&self.0.schema).schemata(self.all())?.build()?;
-            let reader = GenericDatumReader::builder(&self.0.schema).writer_schemata(self.all())?;
-            reader.build()?.read_deser(&mut &own.write_value_to_vec(value)?[..])
-        };
-        match read().map_err(CodecError::invalid)? {
-            value if bytes.is_empty() => Ok(value),
-            _ => Err(CodecError::invalid("the value is longer than its schema describes")),
-        }
+    fn read<T: DeserializeOwned>(&self, writer: &Self, bytes: &[u8]) -> Result<T, CodecError> {
+        let own = resolution::resolve(&writer.0, &self.0, bytes).map_err(CodecError::Invalid)?;
+        let reader = GenericDatumReader::builder(&self.0.schema).writer_schemata(self.0.all());
+        reader.and_then(|reader| reader.build()?.read_deser(&mut &own[..])).map_err(mismatch)
     }
+}
+
+fn mismatch(error: apache_avro::Error) -> CodecError {
+    let rule = "its name and the types of its fields must be those of the Avro schema";
+    CodecError::invalid(format!("the Rust type does not fit, {rule}: {error}"))
 }
 
 impl fmt::Debug for Avro {
@@ -154,10 +155,7 @@ impl Registry<Avro> {
             return Err(CodecError::invalid(format!("schema {id} is {format}, not Avro")));
         }
         let dependencies = registered.dependencies.iter().map(|(_, text)| text);
-        let mut writer = Avro::with_dependencies(registered.schema.text, dependencies)?;
-        if writer.all() == self.format.all() {
-            writer = self.format.clone();
-        }
+        let writer = Avro::with_dependencies(registered.schema.text, dependencies)?;
         self.writers.locked().insert(id, writer.clone());
         Ok(writer)
     }

@@ -99,8 +99,12 @@ async fn tls_takes_pem_text_and_a_token_source_may_fail_at_first() {
     });
     let client = || Client::builder(cluster.bootstrap()).credentials(credentials.clone());
     let tls = Tls::new().ca_pem(std::fs::read(cluster.ca_file()).unwrap());
-    client().tls(tls).connect().await.unwrap().admin().cluster().await.unwrap();
+    client().tls(tls.clone()).connect().await.unwrap().admin().cluster().await.unwrap();
     assert_eq!(calls.load(Ordering::Relaxed), 2);
+    let hanging = Credentials::token_source(std::future::pending);
+    let waiting =
+        client().tls(tls).credentials(hanging).connect_timeout(Duration::from_millis(200));
+    assert!(waiting.connect().await.unwrap_err().to_string().contains("no token has arrived"));
     let error = client().tls(Tls::new().ca_pem("not PEM")).connect().await.unwrap_err();
     assert!(format!("{:#}", anyhow::Error::from(error)).contains("certificate"));
 }

@@ -79,8 +79,19 @@ async fn a_forgotten_record_shows_in_the_lag_and_in_an_event() {
     for _ in 1..60 {
         consumer.recv().await.unwrap().unwrap().mark();
     }
-    assert_eq!(event(&mut events, EventKind::CommitBlocked).await.partition, Some(forgotten));
+    assert_eq!(
+        event(&mut events, EventKind::CommitBlocked).await.partition,
+        Some(forgotten.clone())
+    );
     assert!(consumer.monitor().lag().unwrap() > 0 && !consumer.monitor().health().is_healthy());
+
+    // An explicit commit passes the record, and marks count again.
+    consumer.commit_offsets([(forgotten, Offset(1))]).await.unwrap();
+    assert!(consumer.monitor().health().is_healthy());
+    let handle = consumer.handle();
+    consumer.close().await.unwrap();
+    assert_eq!(committed(&client, "billing").await, 60);
+    assert!(matches!(handle.commit().await, Err(tidelog_client::CommitError::Closed)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,6 +113,8 @@ async fn a_handle_corrects_a_misspelled_subscription_while_another_task_receives
     let commits =
         async || handle.commit().await.is_ok() && committed(&client, "billing").await == 1;
     until("it is committed", commits).await;
+    client.admin().delete_topics(["orders".parse().unwrap()]).await.unwrap();
+    while !event(&mut events, EventKind::UnknownTopic).await.detail.contains("orders") {}
     receiver.abort();
 }
 
@@ -142,4 +155,24 @@ async fn records_that_are_finished_behind_a_failing_one_repeat_only_after_a_seek
     run(true, 39).await;
     run(false, 1).await;
     assert_eq!(committed(&client, "billing").await, 50);
+}
+
+struct Hanging;
+
+impl AssignmentListener for Hanging {
+    async fn assigned(&self, _: &ConsumerHandle, _: &[TopicPartition]) -> Result<(), BoxError> {
+        std::future::pending().await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn close_names_a_callback_that_hangs() {
+    let (cluster, _) = start(&["orders"]).await;
+    let client = Client::builder(cluster.bootstrap()).request_timeout(Duration::from_secs(1));
+    let consumer = billing(&client.connect().await.unwrap()).on_rebalance(Hanging);
+    let consumer = consumer.rebalance_timeout(Duration::from_secs(1)).build().await.unwrap();
+    until("it has partitions", async || !consumer.assignment().is_empty()).await;
+    assert_eq!(consumer.monitor().lag(), None);
+    let error = format!("{:#}", anyhow::Error::from(consumer.close().await.unwrap_err()));
+    assert!(error.contains("`assigned`") && error.contains("has not returned"), "{error}");
 }

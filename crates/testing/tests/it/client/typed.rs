@@ -47,6 +47,10 @@ async fn every_codec_returns_values_tombstones_and_invalid_records() {
     round_trip(client, "d", Registry::new(client, Json).schema(r#"{"type":"object"}"#)).await;
     round_trip(client, "e", Registry::new(client, Protobuf).schema(PROTOBUF)).await;
     round_trip(client, "f", Registry::new(client, avro)).await;
+
+    let second = Registry::new(client, Protobuf).message_indexes([1]);
+    let error = records(client, "e").await[0].decode::<Order>(&second).await.unwrap_err();
+    assert_eq!(error.source.to_string(), "the value is message [0], not [1]");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
