@@ -2,7 +2,7 @@
 //! index.
 
 use std::fmt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 macro_rules! position {
     ($(#[$doc:meta])* $name:ident) => {
@@ -111,16 +111,18 @@ impl Timestamp {
         Self(self.0.saturating_sub_unsigned(millis))
     }
 
-    /// The same time as a [`SystemTime`], or `None` if the platform cannot represent it.
+    /// The same time as a `SystemTime`, or `None` if the platform cannot represent it.
     #[must_use]
-    pub fn to_system_time(self) -> Option<SystemTime> {
+    #[expect(clippy::disallowed_types, reason = "converts a time, and reads no clock")]
+    pub fn to_system_time(self) -> Option<std::time::SystemTime> {
         let span = Duration::from_millis(self.0.unsigned_abs());
         if self.0 < 0 { UNIX_EPOCH.checked_sub(span) } else { UNIX_EPOCH.checked_add(span) }
     }
 }
 
-impl From<SystemTime> for Timestamp {
-    fn from(time: SystemTime) -> Self {
+#[expect(clippy::disallowed_types, reason = "converts a time, and reads no clock")]
+impl From<std::time::SystemTime> for Timestamp {
+    fn from(time: std::time::SystemTime) -> Self {
         let millis = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
         Self(time.duration_since(UNIX_EPOCH).map_or_else(|early| -millis(early.duration()), millis))
     }

@@ -35,13 +35,13 @@ impl Fetchers {
         chunks: mpsc::UnboundedSender<Fed>,
     ) {
         let mut running = self.running.locked();
-        if !running.contains_key(&name) {
+        running.entry(name).or_insert_with_key(|name| {
             let (source, credit, progress) =
                 (Arc::clone(&self.source), self.credit.clone(), Arc::default());
             let feed = Feed { chunks, progress: Arc::clone(&progress) };
             let fetcher = Fetcher::new(source, name.clone(), topic_id, start, None, credit, feed);
-            running.insert(name, (tokio::spawn(fetcher.run()).abort_handle(), progress));
-        }
+            (tokio::spawn(fetcher.run()).abort_handle(), progress)
+        });
     }
 
     /// Divides the buffer among the partitions, and returns their number.

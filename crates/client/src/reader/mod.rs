@@ -118,6 +118,10 @@ pub struct Reader {
     _discovery: JoinSet<()>,
 }
 
+// Programs may rely on these. A panic leaves no state half changed: it fails the partition's task.
+impl std::panic::UnwindSafe for Reader {}
+impl std::panic::RefUnwindSafe for Reader {}
+
 /// The chunk whose records are being delivered.
 struct Current {
     records: Fetched,
