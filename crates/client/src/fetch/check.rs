@@ -1,16 +1,22 @@
 //! Validates fetched batches and decodes their records. This module does no I/O.
 //!
 //! Checksums and offsets are checked on arrival. Records are decompressed and decoded only on
-//! delivery, so the fetch buffer holds no more than the bytes that it counts.
+//! delivery, so the fetch buffer holds little more than the bytes that it counts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tidelog_types::batch::{self, Batch, BatchError, Records};
+use tidelog_types::batch::{self, Batch, BatchError, Codec, Records};
 use tidelog_types::{Offset, TopicPartition};
 
 use crate::{ReadError, ReadRecord};
+
+/// The most records that are decoded ahead of their delivery.
+const RUN_MAX: u32 = 256;
+/// Uncompressed records of this size are decoded on arrival, while the CPU's cache has them. That adds
+/// about a quarter to their memory at most.
+const LARGE_RECORD_BYTES: usize = 512;
 
 /// The batches of one fetch response, as an iterator over their records. It ends after an error.
 #[derive(Debug)]
@@ -24,6 +30,10 @@ pub(crate) struct Fetched {
     until: Option<Offset>,
     batches: VecDeque<Batch>,
     current: Option<Decoding>,
+    /// The next records to deliver, which all have `leader_epoch`.
+    decoded: VecDeque<ReadRecord>,
+    /// The error that follows `decoded`.
+    failure: Option<ReadError>,
     leader_epoch: i32,
 }
 
@@ -53,6 +63,8 @@ impl Fetched {
             until,
             batches,
             current: None,
+            decoded: VecDeque::new(),
+            failure: None,
             leader_epoch: -1,
         }
     }
@@ -63,6 +75,7 @@ impl Fetched {
     /// and this fails. Offset gaps are allowed only inside a compacted batch, which may even have no
     /// records left.
     pub(super) fn push(&mut self, batch: Bytes, next: Offset) -> Result<Offset, ReadError> {
+        let size = batch.len();
         let batch = batch::verify_crc(&batch).and_then(|()| Batch::new(batch));
         let batch = batch.map_err(|source| self.corrupt(next, source))?;
         let info = batch.info();
@@ -75,14 +88,26 @@ impl Fetched {
         }
         // Control records use up offsets, but are not delivered to the application.
         if !batch.view().is_control() && held > 0 {
+            let is_large =
+                batch.view().codec() == Codec::None && size / held as usize >= LARGE_RECORD_BYTES;
+            let is_next = self.batches.is_empty()
+                && self.current.is_none()
+                && self.failure.is_none()
+                && (self.decoded.is_empty() || self.leader_epoch == batch.view().leader_epoch());
             self.batches.push_back(batch);
+            if is_large && is_next {
+                self.decode(held);
+            }
         }
         Ok(info.next_offset())
     }
 
     /// Returns whether no record is left. If not, the rest may still be outside the range to read.
     pub(crate) fn is_empty(&self) -> bool {
-        self.batches.is_empty() && self.current.is_none()
+        self.decoded.is_empty()
+            && self.batches.is_empty()
+            && self.current.is_none()
+            && self.failure.is_none()
     }
 
     /// The lowest offset that the next record can have.
@@ -95,49 +120,67 @@ impl Fetched {
         self.leader_epoch
     }
 
-    fn decode(&mut self) -> Result<Option<ReadRecord>, ReadError> {
-        while let Some(record) = self.decode_any()? {
-            if record.offset >= self.next && self.until.is_none_or(|until| record.offset < until) {
-                self.next = record.offset.next();
-                let batch::Record { offset, timestamp, key, value, headers } = record;
-                let TopicPartition { topic, partition } = self.partition.clone();
-                return Ok(Some(ReadRecord {
-                    topic,
-                    partition,
-                    offset,
-                    timestamp,
-                    key,
-                    value,
-                    headers,
-                }));
-            }
-        }
-        Ok(None)
+    /// Moves up to `max` records to `out`, but only those that are decoded. Returns the offset after them.
+    pub(crate) fn drain_into(&mut self, out: &mut Vec<ReadRecord>, max: usize) -> Offset {
+        let count = max.min(self.decoded.len());
+        self.next = self.decoded.range(..count).last().map_or(self.next, |last| last.offset.next());
+        out.extend(self.decoded.drain(..count));
+        self.next
     }
 
-    fn decode_any(&mut self) -> Result<Option<batch::Record>, ReadError> {
-        if self.current.is_none() {
-            self.current = self.batches.pop_front().map(|batch| self.open(&batch)).transpose()?;
+    /// Decodes up to `max` records of the first batch.
+    fn decode(&mut self, max: u32) {
+        if let Err(error) = self.try_decode(max) {
+            (self.batches, self.failure) = (VecDeque::new(), Some(error));
         }
-        let Some(current) = &mut self.current else { return Ok(None) };
-        let mut record = current.records.next().expect("the batch has a record left");
-        let expected = current.expected;
-        (current.left, current.expected) = (current.left - 1, expected.map(Offset::next));
-        if current.left == 0 {
+    }
+
+    fn try_decode(&mut self, max: u32) -> Result<(), ReadError> {
+        let mut current = match self.current.take() {
+            Some(current) => current,
+            None => {
+                let Some(batch) = self.batches.pop_front() else { return Ok(()) };
+                self.open(&batch)?
+            }
+        };
+        let count = current.left.min(max);
+        self.decoded.reserve(count as usize);
+        for _ in 0..count {
+            let record = current.records.next().expect("the batch has a record left");
+            let record = record.map_err(|source| self.corrupt(self.decoded_end(), source))?;
+            if let Some(expected) = current.expected.filter(|expected| *expected != record.offset) {
+                return Err(self.gap(expected, record.offset));
+            }
+            current.expected = current.expected.map(Offset::next);
+            if record.offset >= self.next && self.until.is_none_or(|until| record.offset < until) {
+                self.decoded.push_back(ReadRecord {
+                    topic: self.partition.topic.clone(),
+                    partition: self.partition.partition,
+                    offset: record.offset,
+                    timestamp: record.timestamp,
+                    key: record.key,
+                    value: record.value,
+                    headers: record.headers,
+                });
+            }
+        }
+        current.left -= count;
+        if current.left > 0 {
+            self.current = Some(current);
+        } else if let Some(Err(source)) = current.records.next() {
             // Bytes behind the last record are an error too.
-            record = current.records.next().unwrap_or(record);
-            self.current = None;
+            return Err(self.corrupt(self.decoded_end(), source));
         }
-        let record = record.map_err(|source| self.corrupt(self.next, source))?;
-        match expected.filter(|expected| *expected != record.offset) {
-            Some(expected) => Err(self.gap(expected, record.offset)),
-            None => Ok(Some(record)),
-        }
+        Ok(())
+    }
+
+    fn decoded_end(&self) -> Offset {
+        self.decoded.back().map_or(self.next, |last| last.offset.next())
     }
 
     fn open(&mut self, batch: &Batch) -> Result<Decoding, ReadError> {
         let records = batch.records(self.decompressed_bytes_max);
-        let records = records.map_err(|source| self.corrupt(self.next, source))?;
+        let records = records.map_err(|source| self.corrupt(self.decoded_end(), source))?;
         let (info, left) = (batch.info(), batch.view().records_held());
         self.leader_epoch = batch.view().leader_epoch();
         Ok(Decoding { records, left, expected: (left == info.count).then_some(info.base_offset) })
@@ -157,11 +200,16 @@ impl Iterator for Fetched {
     type Item = Result<ReadRecord, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let decoded = self.decode();
-        if decoded.is_err() {
-            (self.batches, self.current) = (VecDeque::new(), None);
+        while self.decoded.is_empty() && !self.is_empty() {
+            if let Some(error) = self.failure.take() {
+                self.batches.clear();
+                return Some(Err(error));
+            }
+            self.decode(RUN_MAX);
         }
-        decoded.transpose()
+        let record = self.decoded.pop_front()?;
+        self.next = record.offset.next();
+        Some(Ok(record))
     }
 }
 
@@ -189,6 +237,31 @@ mod tests {
         let next = fetched.push(batch, Offset(next))?;
         let offsets = fetched.map(|record| Ok(record?.offset.0)).collect::<Result<_, ReadError>>();
         Ok((next.0, offsets?))
+    }
+
+    #[test]
+    fn records_keep_their_order_and_epoch_whenever_they_are_decoded() {
+        let batches = [(600, 1), (600, 1), (600, 2), (1, 2), (600, 2), (1, 3)];
+        let partition = TopicPartition::new(TopicName::new("t").unwrap(), PartitionId(0));
+        let (mut fetched, mut next) =
+            (Fetched::new(partition, "b:1", 0, Offset(5), None), Offset(5));
+        for (base, (bytes, epoch)) in (0..).step_by(300).zip(batches) {
+            let (mut builder, value) = (Builder::new(), vec![0; bytes]);
+            let record = NewRecord { value: Some(&value), ..NewRecord::default() };
+            (0..300).for_each(|_| builder.push(&record).unwrap());
+            let mut batch = builder.finish(Codec::None, None).unwrap().to_vec();
+            stamp_in_place(&mut batch, Offset(base), epoch);
+            next = fetched.push(batch.into(), next).unwrap();
+        }
+        assert_eq!(fetched.decoded.len(), 595);
+        let mut records = Vec::new();
+        while let Some(record) = fetched.next() {
+            records.push(record.unwrap());
+            let next = fetched.drain_into(&mut records, 70);
+            assert_eq!(next, records[records.len() - 1].offset.next());
+            assert_eq!(fetched.leader_epoch(), batches[(next.0 as usize - 1) / 300].1);
+        }
+        assert!(records.iter().map(|record| record.offset.0).eq(5..1_800));
     }
 
     #[test]

@@ -133,6 +133,13 @@ struct Current {
     space: Reservation,
 }
 
+impl Current {
+    fn deliver(&mut self, next: Offset) {
+        self.delivered = Some(next);
+        self.progress.deliver(next);
+    }
+}
+
 impl Reader {
     fn new(
         chunks: mpsc::UnboundedReceiver<Fed>,
@@ -189,7 +196,7 @@ impl Reader {
         };
         let Some(first) = first? else { return Ok(None) };
         let mut records = vec![first];
-        while records.len() < max
+        while self.take_decoded(&mut records, max) < max
             && let Some(next) = self.take()
         {
             match next {
@@ -249,8 +256,7 @@ impl Reader {
         let next = current.records.next();
         match &next {
             Some(Ok(record)) => {
-                current.delivered = Some(record.offset.next());
-                current.progress.deliver(record.offset.next());
+                current.deliver(record.offset.next());
                 self.reporter.count_records(1);
             }
             Some(Err(error)) => {
@@ -259,12 +265,28 @@ impl Reader {
             }
             None => {}
         }
+        self.finish_chunk();
+        next
+    }
+
+    /// Fills `records` up to `max` with those that are already decoded, and returns its length.
+    fn take_decoded(&mut self, records: &mut Vec<ReadRecord>, max: usize) -> usize {
+        if let Some(current) = &mut self.current {
+            let before = records.len();
+            let next = current.records.drain_into(records, max - before);
+            current.deliver(next);
+            self.reporter.count_records((records.len() - before) as u64);
+            self.finish_chunk();
+        }
+        records.len()
+    }
+
+    fn finish_chunk(&mut self) {
         if let Some(finished) = self.current.take_if(|current| current.records.is_empty()) {
             finished.progress.finish_chunk(finished.end);
             let position = self.position(finished.space.partition());
             position.next = finished.delivered.or(position.next);
         }
-        next
     }
 
     fn position(&mut self, partition: &TopicPartition) -> &mut ReadPosition {
