@@ -15,6 +15,7 @@ use crate::fetch::{Chunk, FetchPosition, Fetched, Reservation, Sink};
 
 /// An entry in a partition's queue for the application: the records of one fetch response, or an
 /// error.
+#[expect(clippy::large_enum_variant, reason = "failures are rare, and records are not")]
 pub(super) enum Entry {
     Records { records: Fetched, _read: Reservation },
     Failure(ConsumeError),
