@@ -38,6 +38,10 @@ use crate::{Client, ReadRecord};
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Registry<F> {
+    #[cfg_attr(
+        all(feature = "protobuf", not(any(feature = "avro", feature = "json"))),
+        expect(dead_code, reason = "`Protobuf` has no settings")
+    )]
     pub(super) format: F,
     pub(super) schemas: Schemas,
     text: Option<String>,
