@@ -111,7 +111,7 @@ pub(super) struct Metered {
     io: BoxedIo,
     traffic: Arc<Traffic>,
     frames: Frames,
-    /// When dialling would have begun, had the connection been used at once.
+    /// When the connection was first used, minus the time that it took to connect.
     dialled_at: Instant,
     check: Pin<Box<Sleep>>,
     has_read: bool,

@@ -244,7 +244,7 @@ impl ConsumerHandle {
         self.core.session.changes()
     }
 
-    /// Stops delivery from all partitions for good, ahead of closing. Returns the error of one that
+    /// Permanently stops delivery from all partitions, before closing. Returns the error of one that
     /// could not be read.
     pub(crate) fn stop_delivery(&self) -> Option<ConsumeError> {
         let owned = self.core.owned();

@@ -206,7 +206,7 @@ mod tests {
     use crate::SystemClock;
     use crate::monitor::Reporter;
 
-    /// A gate that is open or cancelled for good.
+    /// A gate that is permanently open or cancelled.
     struct Fixed(bool);
 
     impl Gate for Fixed {

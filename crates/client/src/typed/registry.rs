@@ -81,7 +81,7 @@ impl<F> Registry<F> {
         Self { text: Some(text.into()), ids: Arc::default(), ..self }
     }
 
-    /// Names a registered schema that the own one refers to, see [`Schema::reference`].
+    /// Names a registered schema that this one refers to, see [`Schema::reference`].
     pub fn reference(
         mut self,
         name: impl Into<String>,
