@@ -49,7 +49,7 @@ pub enum Scrubbed {
     Over,
 }
 
-/// One scrub pass over the data that a log has on disk.
+/// One scrub pass over the segments that a log has when the pass begins.
 #[derive(Debug)]
 pub struct Scrub {
     log: Arc<Log>,
@@ -120,6 +120,9 @@ impl Scrub {
 
     /// Starts on the next segment by verifying its header and its checkpoint.
     fn begin(&mut self, chunk: usize) -> Result<Scrubbed, Error> {
+        // Leave newer segments to the next pass. If the log grew faster than the scrub reads, the
+        // pass would never end, and the broker's other logs would never be scrubbed.
+        self.to = self.to.min(self.log.state().last().first_index().next());
         let next = self.log.segment_at_or_after(self.from);
         let Some((segment, end)) = next.filter(|(next, _)| next.first_index() < self.to) else {
             return Ok(Scrubbed::Over);

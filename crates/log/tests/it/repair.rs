@@ -89,6 +89,25 @@ pub(crate) fn bytes_of(disk: &SimDisk, path: &Path) -> Vec<u8> {
     bytes
 }
 
+/// The scrubber reads one log after the other, so a pass without an end would starve the rest.
+#[test]
+fn a_scrub_ends_although_the_log_grows_faster_than_it_reads() {
+    let disk = written();
+    let log = Node::start(&disk).open().log;
+    let before = log.bytes();
+    let mut pass = Scrub::new(Arc::clone(&log));
+    let mut read = 0;
+    while let Scrubbed::Clean(bytes) = pass.step(300).unwrap() {
+        read += bytes;
+        assert!(read < 2 * before, "read {read} bytes of a log that had {before}");
+        for _ in 0..4 {
+            fill(&log, 1, 1);
+            put_checkpoints(&log);
+        }
+    }
+    assert!(read > before / 2, "read {read} bytes of {before}");
+}
+
 #[test]
 fn a_flip_anywhere_in_a_closed_segment_is_found_and_repaired_to_the_bit() {
     let template = written().image();
