@@ -50,10 +50,11 @@
 //! the encodings. The text of a rejection is not part of the state and can change freely.
 
 #[macro_use]
+mod codec;
+#[macro_use]
 mod inventory;
 
 pub mod archive;
-mod codec;
 mod deprecated;
 pub mod group;
 pub mod metadata;

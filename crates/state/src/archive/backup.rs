@@ -1,17 +1,9 @@
 //! What a restore needs of a partition, apart from its records.
-//!
-//! ```text
-//! version u8 = 1 or 2 | high_watermark u64 | gaps list of (start u64, end u64)
-//! | queues | histories | lanes, see `queue/table.rs`
-//! | in version 2: base_revision u64 | complete_to i64 | caught_up option i64
-//! ```
 
 use tidelog_types::{Gaps, LogIndex, Offset, Timestamp};
 
 use super::VERSION;
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
-use crate::partition::{read_range, write_range};
+use crate::codec::{self, DecodeError, Reader, Stored, Writer};
 use crate::queue::Tables;
 
 /// The version of a [`PartitionBackup`] that has a [`Provenance`].
@@ -47,18 +39,8 @@ impl PartitionBackup {
     /// Encodes the state.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::new(self.provenance.map_or(VERSION, |_| BACKUP_VERSION));
-        writer.u64(self.high_watermark.0);
-        writer.list(self.gaps.iter(), write_range);
-        self.queues.write(&mut writer);
-        self.queues.write_histories(&mut writer);
-        self.queues.write_lanes(&mut writer);
-        if let Some(Provenance { base_revision, complete_to, caught_up }) = self.provenance {
-            writer.u64(base_revision.0);
-            writer.i64(complete_to.0);
-            writer.option(caught_up.map(|time| time.0), Writer::i64);
-        }
-        writer.finish()
+        let version = self.provenance.map_or(VERSION, |_| BACKUP_VERSION);
+        codec::encode(version, |writer| self.write(writer))
     }
 
     /// The inverse of [`PartitionBackup::encode`].
@@ -66,23 +48,31 @@ impl PartitionBackup {
     /// # Errors
     /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Reader::new("partition backup", BACKUP_VERSION, bytes)?.read_all(|reader| {
-            let high_watermark = Offset(reader.u64()?);
-            let gaps = reader.list(read_range)?.into_iter().collect();
-            let mut queues = Tables::read(reader)?;
-            queues.read_histories(reader)?;
-            queues.read_lanes(reader)?;
-            let provenance =
-                (reader.version() > VERSION).then(|| read_provenance(reader)).transpose()?;
-            Ok(Self { high_watermark, gaps, queues, provenance })
-        })
+        codec::decode("partition backup", BACKUP_VERSION, bytes)
     }
 }
 
-fn read_provenance(reader: &mut Reader<'_>) -> Result<Provenance, DecodeError> {
-    Ok(Provenance {
-        base_revision: LogIndex(reader.u64()?),
-        complete_to: Timestamp(reader.i64()?),
-        caught_up: reader.option(Reader::i64)?.map(Timestamp),
-    })
+stored! {
+    struct PartitionBackup { high_watermark, gaps, queues & provenance was Sections };
+    struct Provenance { base_revision, complete_to, caught_up };
+}
+
+/// The legacy layout: `queues | histories | lanes`, as in `queue/legacy.rs`. In version 2, the
+/// provenance follows.
+struct Sections;
+
+impl Sections {
+    fn write(writer: &mut Writer, queues: &Tables, provenance: &Option<Provenance>) {
+        queues.write(writer);
+        queues.write_histories(writer);
+        queues.write_lanes(writer);
+        provenance.iter().for_each(|provenance| provenance.write(writer));
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<(Tables, Option<Provenance>), DecodeError> {
+        let mut queues: Tables = reader.read()?;
+        queues.read_histories(reader)?;
+        queues.read_lanes(reader)?;
+        Ok((queues, (reader.version() == BACKUP_VERSION).then(|| reader.read()).transpose()?))
+    }
 }

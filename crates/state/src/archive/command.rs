@@ -1,16 +1,11 @@
 //! The command that changes a partition's archive.
-//!
-//! ```text
-//! version u8 = 1 | tag u8 = 24 | term u64 | archive | option (length u32, partition backup)
-//! ```
 
 use tidelog_types::Term;
 
 use super::{Archive, PartitionBackup};
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
+use crate::codec::{self, DecodeError, Reader, Stored, Writer};
 
-const VERSION: u8 = 1;
+/// The byte that precedes the command, and that no other command of a partition starts with.
 const TAG: u8 = 24;
 
 /// Replaces the [`Archive`], and advances the log start offset to its start. It needs the feature
@@ -36,17 +31,13 @@ impl ArchiveCommand {
     /// Whether `bytes` are such a command, and not another command of a partition.
     #[must_use]
     pub fn is_encoded_in(bytes: &[u8]) -> bool {
-        bytes.starts_with(&[VERSION, TAG])
+        bytes.starts_with(&[1, TAG])
     }
 
     /// Encodes the command for the Raft log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::new(VERSION);
-        writer.tag(TAG).u64(self.term.0);
-        self.archive.write(&mut writer);
-        writer.option(self.restored.as_ref(), |writer, backup| writer.blob(&backup.encode()));
-        writer.finish()
+        codec::encode(1, |writer| self.write(writer.tag(TAG)))
     }
 
     /// The inverse of [`ArchiveCommand::encode`].
@@ -54,13 +45,26 @@ impl ArchiveCommand {
     /// # Errors
     /// If the bytes are malformed or have a newer format version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Reader::new("archive command", VERSION, bytes)?.read_all(|reader| match reader.u8()? {
-            TAG => Ok(Self {
-                term: Term(reader.u64()?),
-                archive: Archive::read(reader)?,
-                restored: reader.option(|reader| PartitionBackup::decode(reader.blob()?))?,
-            }),
-            _ => Err(reader.malformed()),
+        Reader::new("archive command", 1, bytes)?.read_all(|reader| {
+            if reader.skip_tag(TAG) { reader.read() } else { Err(reader.malformed()) }
         })
+    }
+}
+
+stored! {
+    struct ArchiveCommand { term, archive, restored as Encoded };
+}
+
+/// An optional backup as bytes, with its own format version.
+struct Encoded;
+
+impl Encoded {
+    fn write(writer: &mut Writer, backup: &Option<PartitionBackup>) {
+        writer.write(&backup.is_some());
+        backup.iter().for_each(|backup| writer.blob(&backup.encode()));
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Option<PartitionBackup>, DecodeError> {
+        reader.read::<bool>()?.then(|| PartitionBackup::decode(reader.blob()?)).transpose()
     }
 }

@@ -1,14 +1,9 @@
 //! The list of a partition's objects.
-//!
-//! ```text
-//! version u8 = 1 | log_start u64 | compacted_to u64 | list of row
-//! ```
 
 use tidelog_types::Offset;
 
-use super::{Extent, Row, VERSION};
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
+use super::row::is_contiguous;
+use super::{Extent, Row};
 
 /// The number of rows that move to a page together. A manifest is uploaded with every change, so it
 /// must stay small.
@@ -75,34 +70,14 @@ impl Manifest {
         let first = self.rows.iter().rposition(Row::is_page).map_or(PAGE_ROWS, |page| page + 1);
         (self.rows.len() >= first + PAGE_ROWS).then_some(first)
     }
+}
 
-    /// Encodes the manifest.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::new(VERSION);
-        writer.u64(self.log_start.0);
-        writer.u64(self.compacted_to.0);
-        writer.list(self.rows.iter(), Row::write);
-        writer.finish()
-    }
+encode_and_decode!(Manifest, "manifest");
 
-    /// The inverse of [`Manifest::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are malformed or have a newer format version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Reader::new("manifest", VERSION, bytes)?.read_all(|reader| {
-            let manifest = Self {
-                log_start: Offset(reader.u64()?),
-                compacted_to: Offset(reader.u64()?),
-                rows: Row::read_list(reader)?,
-            };
-            let is_valid = manifest.log_start.to_wire() >= 0
-                && manifest
-                    .rows
-                    .first()
-                    .is_none_or(|first| first.extent.contains(manifest.log_start));
-            if is_valid { Ok(manifest) } else { Err(reader.malformed()) }
-        })
-    }
+stored! {
+    struct Manifest { log_start, compacted_to, rows } check |manifest| {
+        manifest.log_start.to_wire() >= 0
+            && is_contiguous(manifest.rows.iter().map(|row| &row.extent))
+            && manifest.rows.first().is_none_or(|first| first.extent.contains(manifest.log_start))
+    };
 }

@@ -1,17 +1,10 @@
 //! The parts of an object's name.
-//!
-//! ```text
-//! origin  cluster u128 | topic u128
-//! id      number u64 | term u64 | nonce u64
-//! ```
 
 use std::fmt;
 
 use tidelog_types::{Term, TopicId};
 
 use super::Row;
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
 use crate::metadata::ClusterId;
 
 /// The topic that uploaded an object. A restored topic also uses the objects of its predecessors.
@@ -35,20 +28,16 @@ pub struct ObjectId {
     nonce: u64,
 }
 
+stored! {
+    struct Origin { cluster, topic };
+    struct ObjectId { number, term, nonce };
+}
+
 impl Origin {
     /// Names a topic of a cluster.
     #[must_use]
     pub const fn new(cluster: ClusterId, topic: TopicId) -> Self {
         Self { cluster, topic }
-    }
-
-    pub(crate) fn write(writer: &mut Writer, origin: &Self) {
-        writer.u128(origin.cluster.0);
-        writer.u128(origin.topic.0);
-    }
-
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { cluster: ClusterId(reader.u128()?), topic: TopicId(reader.u128()?) })
     }
 }
 
@@ -84,16 +73,6 @@ impl ObjectId {
             u64::from_str_radix(nonce, 16).ok()?,
         );
         (i64::try_from(id.number).is_ok() && id.to_string() == text).then_some(id)
-    }
-
-    pub(crate) fn write(self, writer: &mut Writer) {
-        writer.u64(self.number);
-        writer.u64(self.term.0);
-        writer.u64(self.nonce);
-    }
-
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self::new(reader.u64()?, Term(reader.u64()?), reader.u64()?))
     }
 }
 

@@ -1,15 +1,8 @@
 //! What the replicas of a partition know about its archive.
-//!
-//! ```text
-//! revision u64 | option (id, bytes u32) | extent | objects u64 | queues_revision u64
-//! | evictable_end u64 | is_closing flag | adopted option (end u64, term u64)
-//! ```
 
 use tidelog_types::{LogIndex, Offset, Term};
 
 use super::{Extent, ObjectId};
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
 
 /// The replicated state of a partition's archive.
 ///
@@ -37,6 +30,12 @@ pub struct Archive {
     pub adopted: Option<(Offset, Term)>,
 }
 
+stored! {
+    struct Archive {
+        revision, manifest, extent, objects, queues_revision, evictable_end, is_closing, adopted,
+    };
+}
+
 impl Archive {
     /// Whether a replica may lack records from `log_start` on.
     #[must_use]
@@ -49,35 +48,5 @@ impl Archive {
     #[must_use]
     pub fn releases_tombstones(&self, log_start: Offset, end: Offset) -> bool {
         self.manifest.is_none() || end <= self.extent.end && !self.may_be_only_copy(log_start)
-    }
-
-    pub(crate) fn write(&self, writer: &mut Writer) {
-        writer.u64(self.revision.0);
-        writer.option(self.manifest, |writer, (id, bytes)| {
-            id.write(writer);
-            writer.u32(bytes);
-        });
-        Extent::write(writer, &self.extent);
-        writer.u64(self.objects);
-        writer.u64(self.queues_revision);
-        writer.u64(self.evictable_end.0);
-        writer.flag(self.is_closing);
-        writer.option(self.adopted, |writer, (end, term)| {
-            writer.u64(end.0);
-            writer.u64(term.0);
-        });
-    }
-
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            revision: LogIndex(reader.u64()?),
-            manifest: reader.option(|reader| Ok((ObjectId::read(reader)?, reader.u32()?)))?,
-            extent: Extent::read(reader)?,
-            objects: reader.u64()?,
-            queues_revision: reader.u64()?,
-            evictable_end: Offset(reader.u64()?),
-            is_closing: reader.flag()?,
-            adopted: reader.option(|reader| Ok((Offset(reader.u64()?), Term(reader.u64()?))))?,
-        })
     }
 }

@@ -1,17 +1,9 @@
 //! Describes blocks, objects and pages.
-//!
-//! ```text
-//! extent  start u64 | end u64 | bytes u64 | max_timestamp i64 | first_append i64 | last_append i64
-//! row     origin | id | extent | size u32 | tag u8 (0 data, 1 page) | parts u32
-//! footer  version u8 = 1 | list of extent, one per block
-//! page    version u8 = 1 | list of row, all of data objects
-//! ```
 
 use tidelog_types::{Offset, Timestamp};
 
 use super::{ObjectId, Origin, VERSION};
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
+use crate::codec::{self, DecodeError, Reader};
 
 /// A summary of consecutive batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,6 +51,12 @@ pub enum RowKind {
     Page,
 }
 
+stored! {
+    struct Extent { start, end, bytes, max_timestamp, first_append, last_append };
+    struct Row { origin, id, extent, size, kind, parts };
+    enum RowKind { 0 => Data, 1 => Page };
+}
+
 impl Extent {
     /// An extent without records, at `offset`.
     #[must_use]
@@ -93,12 +91,10 @@ impl Extent {
         }
     }
 
-    /// Encodes the footer of a data object.
+    /// Encodes the footer of a data object: a list with the extent of each block.
     #[must_use]
     pub fn encode_footer(blocks: &[Self]) -> Vec<u8> {
-        let mut writer = Writer::new(VERSION);
-        writer.list(blocks.iter(), Self::write);
-        writer.finish()
+        codec::encode(VERSION, |writer| writer.list(blocks.iter()))
     }
 
     /// The inverse of [`Extent::encode_footer`].
@@ -107,31 +103,11 @@ impl Extent {
     /// If the bytes are malformed or have a newer format version.
     pub fn decode_footer(bytes: &[u8]) -> Result<Vec<Self>, DecodeError> {
         Reader::new("footer", VERSION, bytes)?.read_all(|reader| {
-            let blocks = reader.list(Self::read)?;
-            let is_valid = !blocks.is_empty()
-                && is_contiguous(blocks.iter())
-                && blocks.iter().all(|block| u32::try_from(block.bytes).is_ok());
-            if is_valid { Ok(blocks) } else { Err(reader.malformed()) }
-        })
-    }
-
-    pub(super) fn write(writer: &mut Writer, extent: &Self) {
-        writer.u64(extent.start.0);
-        writer.u64(extent.end.0);
-        writer.u64(extent.bytes);
-        writer.i64(extent.max_timestamp.0);
-        writer.i64(extent.first_append.0);
-        writer.i64(extent.last_append.0);
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            start: Offset(reader.u64()?),
-            end: Offset(reader.u64()?),
-            bytes: reader.u64()?,
-            max_timestamp: Timestamp(reader.i64()?),
-            first_append: Timestamp(reader.i64()?),
-            last_append: Timestamp(reader.i64()?),
+            reader.read_if(|blocks: &mut Vec<Self>| {
+                !blocks.is_empty()
+                    && is_contiguous(blocks.iter())
+                    && blocks.iter().all(|block| u32::try_from(block.bytes).is_ok())
+            })
         })
     }
 }
@@ -150,12 +126,10 @@ impl Row {
         self.kind == RowKind::Page
     }
 
-    /// Encodes a page.
+    /// Encodes a page: a list of rows of data objects.
     #[must_use]
     pub fn encode_page(rows: &[Self]) -> Vec<u8> {
-        let mut writer = Writer::new(VERSION);
-        writer.list(rows.iter(), Self::write);
-        writer.finish()
+        codec::encode(VERSION, |writer| writer.list(rows.iter()))
     }
 
     /// The inverse of [`Row::encode_page`].
@@ -164,40 +138,14 @@ impl Row {
     /// If the bytes are malformed or have a newer format version.
     pub fn decode_page(bytes: &[u8]) -> Result<Vec<Self>, DecodeError> {
         Reader::new("page", VERSION, bytes)?.read_all(|reader| {
-            let rows = Self::read_list(reader)?;
-            if rows.iter().any(Self::is_page) { Err(reader.malformed()) } else { Ok(rows) }
-        })
-    }
-
-    pub(super) fn write(writer: &mut Writer, row: &Self) {
-        Origin::write(writer, &row.origin);
-        row.id.write(writer);
-        Extent::write(writer, &row.extent);
-        writer.u32(row.size);
-        writer.flag(row.is_page());
-        writer.u32(row.parts);
-    }
-
-    pub(super) fn read_list(reader: &mut Reader<'_>) -> Result<Vec<Self>, DecodeError> {
-        let rows = reader.list(|reader| {
-            Ok(Self {
-                origin: Origin::read(reader)?,
-                id: ObjectId::read(reader)?,
-                extent: Extent::read(reader)?,
-                size: reader.u32()?,
-                kind: if reader.flag()? { RowKind::Page } else { RowKind::Data },
-                parts: reader.u32()?,
+            reader.read_if(|rows: &mut Vec<Self>| {
+                is_contiguous(rows.iter().map(|row| &row.extent)) && !rows.iter().any(Self::is_page)
             })
-        })?;
-        if is_contiguous(rows.iter().map(|row| &row.extent)) {
-            Ok(rows)
-        } else {
-            Err(reader.malformed())
-        }
+        })
     }
 }
 
-fn is_contiguous<'a>(extents: impl Iterator<Item = &'a Extent> + Clone) -> bool {
+pub(super) fn is_contiguous<'a>(extents: impl Iterator<Item = &'a Extent> + Clone) -> bool {
     extents.clone().all(|extent| !extent.is_empty() && extent.end.to_wire() >= 0)
         && extents.is_sorted_by(|earlier, later| earlier.end == later.start)
 }

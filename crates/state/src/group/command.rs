@@ -1,26 +1,4 @@
-//! The commands in a coordinator's log, and their encoding.
-//!
-//! ```text
-//! version u8 = 1 | tag u8 | group text | body, fields in the order of the enum
-//!   1 join           4 expire     7 seek
-//!   2 acknowledge    5 resolve    8 delete
-//!   3 leave          6 commit     9 delete offsets
-//!  10 kafka, see `kafka/encoding.rs`
-//!  11 stage offsets  12 end transaction, see `transaction/encoding.rs` for identities and markers
-//!  13 restore
-//!
-//! join        member text | instance option text | client_id text | subscription
-//!             | session_timeout_ms u32 | rebalance_timeout_ms u32
-//! subscription topics list of text, ascending | pattern option text
-//! topics      known   list of (name text, id u128, partitions u32), by name
-//!             matched list of (pattern text, names list of text, ascending), by pattern
-//! committer   member text | epoch u32
-//! consumer    0 | option committer, or 1 | member option text | instance option text
-//!             | generation option u32
-//! offset      topic u128 | name text | partition u32 | offset u64 | leader_epoch option i32
-//!             | metadata text
-//! partitions  list of (topic u128, partition u32), ascending
-//! ```
+//! The commands in a coordinator's log. `encoding` has their format.
 //!
 //! The proposer puts everything that the state machine cannot compute into the command: which
 //! topics exist, what a pattern matches, and random ids. Every command is safe to propose again if
@@ -32,17 +10,7 @@ use std::time::Duration;
 use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber};
 use tidelog_types::{GroupName, InstanceId, MemberId, Offset, PartitionId, TopicId, TopicName};
 
-use super::encoding::{
-    read_partitions, read_subscription, read_timeout, read_topics, write_partition,
-    write_subscription, write_timeout, write_topics,
-};
-use super::staged::{read_consumer, write_consumer};
-use super::{Consumer, KafkaCommand, Subscription, Topics, kafka};
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
-use crate::transaction::{read_identity, read_marker, read_number, write_identity, write_marker};
-
-const VERSION: u8 = 1;
+use super::{Consumer, KafkaCommand, Subscription, Topics};
 
 /// A command to a group coordinator, which replicates it through its Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,24 +171,6 @@ pub struct OffsetChange {
 }
 
 impl Command {
-    /// Encodes the command for the Raft log.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::new(VERSION);
-        writer.u8(self.tag());
-        writer.text(self.group().as_str());
-        write_body(&mut writer, self);
-        writer.finish()
-    }
-
-    /// The inverse of [`Command::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are malformed or have a newer format version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Reader::new("group command", VERSION, bytes)?.read_all(read_command)
-    }
-
     /// The consumer group that the command applies to.
     #[must_use]
     pub const fn group(&self) -> &GroupName {
@@ -266,141 +216,4 @@ impl Command {
             _ => false,
         }
     }
-
-    const fn tag(&self) -> u8 {
-        match self {
-            Self::Join { .. } => 1,
-            Self::Acknowledge { .. } => 2,
-            Self::Leave { .. } => 3,
-            Self::Expire { .. } => 4,
-            Self::Resolve { .. } => 5,
-            Self::Commit { .. } => 6,
-            Self::Seek { .. } => 7,
-            Self::Delete { .. } => 8,
-            Self::DeleteOffsets { .. } => 9,
-            Self::Kafka { .. } => 10,
-            Self::StageOffsets { .. } => 11,
-            Self::EndTransaction { .. } => 12,
-            Self::Restore { .. } => 13,
-        }
-    }
-}
-
-fn write_body(writer: &mut Writer, command: &Command) {
-    match command {
-        Command::Join { group: _, join, topics } => {
-            write_join(writer, join);
-            write_topics(writer, topics);
-        }
-        Command::Acknowledge { group: _, member, holdings } => {
-            writer.text(member.as_str());
-            writer.list(holdings.iter(), write_partition);
-        }
-        Command::Leave { group: _, member } => writer.text(member.as_str()),
-        Command::Expire { group: _, member, revision } => {
-            writer.text(member.as_str());
-            writer.u64(*revision);
-        }
-        Command::Resolve { group: _, topics } => write_topics(writer, topics),
-        Command::Commit { group: _, committer, offsets } => {
-            writer.option(committer.as_ref(), |writer, committer| {
-                writer.text(committer.member.as_str());
-                writer.u32(committer.epoch);
-            });
-            writer.list(offsets.iter(), write_offset);
-        }
-        Command::Seek { group: _, token, offsets } => {
-            writer.u128(*token);
-            writer.list(offsets.iter(), write_offset);
-        }
-        Command::Restore { group: _, offsets } => writer.list(offsets.iter(), write_offset),
-        Command::Delete { group: _ } => {}
-        Command::DeleteOffsets { group: _, partitions } => {
-            writer.list(partitions.iter(), write_partition);
-        }
-        Command::Kafka { group: _, command } => kafka::write_command(writer, command),
-        Command::StageOffsets { group: _, producer, number, consumer, offsets } => {
-            write_identity(writer, *producer);
-            writer.u32(number.get());
-            write_consumer(writer, consumer);
-            writer.list(offsets.iter(), write_offset);
-        }
-        Command::EndTransaction { group: _, marker } => write_marker(writer, marker),
-    }
-}
-
-fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
-    let tag = reader.u8()?;
-    let group: GroupName = reader.parse()?;
-    Ok(match tag {
-        1 => Command::Join { group, join: read_join(reader)?, topics: read_topics(reader)? },
-        2 => Command::Acknowledge {
-            group,
-            member: reader.parse()?,
-            holdings: read_partitions(reader)?,
-        },
-        3 => Command::Leave { group, member: reader.parse()? },
-        4 => Command::Expire { group, member: reader.parse()?, revision: reader.u64()? },
-        5 => Command::Resolve { group, topics: read_topics(reader)? },
-        6 => Command::Commit {
-            group,
-            committer: reader
-                .option(|reader| Ok(Committer { member: reader.parse()?, epoch: reader.u32()? }))?,
-            offsets: reader.list(read_offset)?,
-        },
-        7 => Command::Seek { group, token: reader.u128()?, offsets: reader.list(read_offset)? },
-        8 => Command::Delete { group },
-        9 => Command::DeleteOffsets { group, partitions: read_partitions(reader)? },
-        10 => Command::Kafka { group, command: kafka::read_command(reader)? },
-        11 => Command::StageOffsets {
-            group,
-            producer: read_identity(reader)?,
-            number: read_number(reader)?,
-            consumer: read_consumer(reader)?,
-            offsets: reader.list(read_offset)?,
-        },
-        12 => Command::EndTransaction { group, marker: read_marker(reader)? },
-        13 => Command::Restore { group, offsets: reader.list(read_offset)? },
-        _ => return Err(reader.malformed()),
-    })
-}
-
-pub(super) fn write_join(writer: &mut Writer, join: &Join) {
-    writer.text(join.member.as_str());
-    writer.option(join.instance.as_ref().map(InstanceId::as_str), Writer::text);
-    writer.text(&join.client_id);
-    write_subscription(writer, &join.subscription);
-    write_timeout(writer, join.session_timeout);
-    write_timeout(writer, join.rebalance_timeout);
-}
-
-pub(super) fn read_join(reader: &mut Reader<'_>) -> Result<Join, DecodeError> {
-    Ok(Join {
-        member: reader.parse()?,
-        instance: reader.option(Reader::parse)?,
-        client_id: reader.text()?,
-        subscription: read_subscription(reader)?,
-        session_timeout: read_timeout(reader)?,
-        rebalance_timeout: read_timeout(reader)?,
-    })
-}
-
-pub(super) fn write_offset(writer: &mut Writer, change: &OffsetChange) {
-    writer.u128(change.topic.0);
-    writer.text(change.name.as_str());
-    writer.u32(change.partition.0);
-    writer.u64(change.offset.0);
-    writer.option(change.leader_epoch, Writer::i32);
-    writer.text(&change.metadata);
-}
-
-pub(super) fn read_offset(reader: &mut Reader<'_>) -> Result<OffsetChange, DecodeError> {
-    Ok(OffsetChange {
-        topic: TopicId(reader.u128()?),
-        name: reader.parse()?,
-        partition: PartitionId(reader.u32()?),
-        offset: Offset(reader.u64()?),
-        leader_epoch: reader.option(Reader::i32)?,
-        metadata: reader.text()?,
-    })
 }

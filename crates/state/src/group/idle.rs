@@ -13,8 +13,6 @@ use std::time::Duration;
 use tidelog_types::LogIndex;
 
 use super::Group;
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
 
 /// How long a group has had no members, commits or transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +22,10 @@ pub struct Idle {
     pub mark: LogIndex,
     /// The time that had been counted at that entry.
     pub time: Duration,
+}
+
+stored! {
+    struct Idle { mark, time };
 }
 
 impl Group {
@@ -66,15 +68,6 @@ impl Group {
     }
 }
 
-pub(super) fn millis(time: Duration) -> u64 {
+fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-pub(super) fn write_idle(writer: &mut Writer, idle: Idle) {
-    writer.u64(idle.mark.0);
-    writer.u64(millis(idle.time));
-}
-
-pub(super) fn read_idle(reader: &mut Reader<'_>) -> Result<Idle, DecodeError> {
-    Ok(Idle { mark: LogIndex(reader.u64()?), time: Duration::from_millis(reader.u64()?) })
 }

@@ -11,11 +11,8 @@ use tidelog_types::{
     ErrorCode, InstanceId, MemberId, PartitionId, ProducerId, Timestamp, TopicId, canary,
 };
 
-use super::command::{read_offset, write_offset};
 use super::{Committed, Committer, Group, OffsetChange, Outcome, Ownership, Partition, Rejection};
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
-use crate::transaction::read_number;
+use crate::codec::{ByKey, Keyed};
 
 /// The consumer on whose behalf a producer commits offsets in a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +45,20 @@ struct StagedOffset {
     may_decrease: bool,
     /// The group epoch when the offset was staged.
     epoch: u32,
+}
+
+stored! {
+    struct Staged { number, offsets as ByKey };
+    struct StagedOffset { change, may_decrease, epoch }
+        check |staged| staged.change.is_deletion() || staged.change.check().is_ok();
+}
+
+impl Keyed for StagedOffset {
+    type Key = Partition;
+
+    fn key(&self) -> Partition {
+        self.change.key()
+    }
 }
 
 impl Group {
@@ -169,59 +180,4 @@ impl Group {
         }
         is_notified
     }
-}
-
-pub(super) fn write_staged(writer: &mut Writer, staged: &BTreeMap<ProducerId, Staged>) {
-    writer.list(staged.iter(), |writer, (producer, staged)| {
-        writer.i64(producer.0);
-        writer.u32(staged.number.get());
-        writer.list(staged.offsets.values(), |writer, offset| {
-            write_offset(writer, &offset.change);
-            writer.flag(offset.may_decrease);
-            writer.u32(offset.epoch);
-        });
-    });
-}
-
-pub(super) fn read_staged(
-    reader: &mut Reader<'_>,
-) -> Result<BTreeMap<ProducerId, Staged>, DecodeError> {
-    reader.ascending_by_key(|reader| {
-        let (producer, number) = (ProducerId(reader.i64()?), read_number(reader)?);
-        let offsets = reader.ascending_by_key(|reader| {
-            let (change, may_decrease) = (read_offset(reader)?, reader.flag()?);
-            if !change.is_deletion() {
-                change.check().map_err(|_| reader.malformed())?;
-            }
-            Ok((change.key(), StagedOffset { change, may_decrease, epoch: reader.u32()? }))
-        })?;
-        Ok((producer, Staged { number, offsets }))
-    })
-}
-
-pub(super) fn write_consumer(writer: &mut Writer, consumer: &Consumer) {
-    match consumer {
-        Consumer::Native(committer) => writer.tag(0).option(committer.as_ref(), |writer, it| {
-            writer.text(it.member.as_str());
-            writer.u32(it.epoch);
-        }),
-        Consumer::Kafka { member, instance, generation } => {
-            writer.tag(1).option(member.as_ref().map(MemberId::as_str), Writer::text);
-            writer.option(instance.as_ref().map(InstanceId::as_str), Writer::text);
-            writer.option(*generation, Writer::u32);
-        }
-    }
-}
-
-pub(super) fn read_consumer(reader: &mut Reader<'_>) -> Result<Consumer, DecodeError> {
-    if !reader.flag()? {
-        let committer =
-            |it: &mut Reader<'_>| Ok(Committer { member: it.parse()?, epoch: it.u32()? });
-        return reader.option(committer).map(Consumer::Native);
-    }
-    Ok(Consumer::Kafka {
-        member: reader.option(Reader::parse)?,
-        instance: reader.option(Reader::parse)?,
-        generation: reader.option(Reader::u32)?,
-    })
 }

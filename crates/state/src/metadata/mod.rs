@@ -62,6 +62,7 @@ mod diff;
 mod event_config;
 mod features;
 mod leaders;
+mod legacy;
 mod machine;
 mod mirrors;
 mod moves;

@@ -1,27 +1,15 @@
 //! The result of a metadata command, and its encoding. The controller sends it back to the broker
 //! that forwarded the command.
-//!
-//! ```text
-//! version u8 = 1 | tag u8 | body
-//!   0 rejected: code i32, message text         5 deleted
-//!   1 formed: cluster u128                     6 configs set
-//!   2 registered: incarnation u32              7 reported: accepted u32
-//!   3 incarnation: incarnation u32             8 producer ids: first i64, count u32
-//!   4 created: topic u128, partitions u32, replication_factor u32
-//!   9 partitions added: partitions u32         10 partitions move: changed u32
-//!   11 broker drains: replicas u32             12 broker removed
-//!   13 feature level: level u32                14 joined: node u64
-//! ```
 
 use std::fmt;
 
 use tidelog_types::{ErrorCode, FeatureLevel, Incarnation, NodeId, ProducerId, TopicId};
 
 use super::ClusterId;
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
+use crate::codec::{self, DecodeError, Reader};
 
-const VERSION: u8 = 1;
+/// The tag of a rejection. No outcome has it.
+const REJECTED: u8 = 0;
 
 /// The result of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,15 +122,12 @@ pub type Reply = Result<Outcome, Rejection>;
 /// Encodes a reply for sending to another broker.
 #[must_use]
 pub fn encode_reply(reply: &Reply) -> Vec<u8> {
-    let mut writer = Writer::new(VERSION);
-    match reply {
-        Err(Rejection { code, message }) => {
-            writer.tag(0).i32(code.number());
-            writer.text(message);
-        }
-        Ok(outcome) => write_outcome(&mut writer, outcome),
-    }
-    writer.finish()
+    codec::encode(1, |writer| {
+        match reply {
+            Ok(outcome) => writer.write(outcome),
+            Err(rejection) => writer.tag(REJECTED).write(rejection),
+        };
+    })
 }
 
 /// The inverse of [`encode_reply`]. A code that this build does not know becomes
@@ -151,59 +136,29 @@ pub fn encode_reply(reply: &Reply) -> Vec<u8> {
 /// # Errors
 /// If the bytes are malformed or have a newer format version.
 pub fn decode_reply(bytes: &[u8]) -> Result<Reply, DecodeError> {
-    let mut reader = Reader::new("metadata reply", VERSION, bytes)?;
-    let reply = match reader.u8()? {
-        0 => {
-            let code = ErrorCode::from_number(reader.i32()?);
-            let code = code.unwrap_or(ErrorCode::UnknownServerError);
-            Err(Rejection { code, message: reader.text()? })
-        }
-        1 => Ok(Outcome::Formed { cluster: ClusterId(reader.u128()?) }),
-        2 => Ok(Outcome::Registered { incarnation: Incarnation(reader.u32()?) }),
-        3 => Ok(Outcome::Incarnation { incarnation: Incarnation(reader.u32()?) }),
-        4 => Ok(Outcome::TopicCreated {
-            topic: TopicId(reader.u128()?),
-            partitions: reader.u32()?,
-            replication_factor: reader.u32()?,
-        }),
-        5 => Ok(Outcome::TopicDeleted),
-        6 => Ok(Outcome::ConfigsSet),
-        7 => Ok(Outcome::Reported { accepted: reader.u32()? }),
-        8 => Ok(Outcome::ProducerIds { first: ProducerId(reader.i64()?), count: reader.u32()? }),
-        9 => Ok(Outcome::PartitionsAdded { partitions: reader.u32()? }),
-        10 => Ok(Outcome::PartitionsMove { changed: reader.u32()? }),
-        11 => Ok(Outcome::BrokerDrains { replicas: reader.u32()? }),
-        12 => Ok(Outcome::BrokerRemoved),
-        13 => Ok(Outcome::FeatureLevel { level: FeatureLevel(reader.u32()?) }),
-        14 => Ok(Outcome::Joined { node: NodeId::from_u64(reader.u64()?) }),
-        _ => return Err(reader.malformed()),
-    };
-    reader.finish()?;
-    Ok(reply)
+    Reader::new("metadata reply", 1, bytes)?.read_all(|reader| {
+        if reader.skip_tag(REJECTED) { reader.read().map(Err) } else { reader.read().map(Ok) }
+    })
 }
 
-fn write_outcome(writer: &mut Writer, outcome: &Outcome) {
-    match outcome {
-        Outcome::Formed { cluster } => writer.tag(1).u128(cluster.0),
-        Outcome::Registered { incarnation } => writer.tag(2).u32(incarnation.0),
-        Outcome::Incarnation { incarnation } => writer.tag(3).u32(incarnation.0),
-        Outcome::TopicCreated { topic, partitions, replication_factor } => {
-            writer.tag(4).u128(topic.0);
-            writer.u32(*partitions);
-            writer.u32(*replication_factor);
-        }
-        Outcome::TopicDeleted => writer.u8(5),
-        Outcome::ConfigsSet => writer.u8(6),
-        Outcome::Reported { accepted } => writer.tag(7).u32(*accepted),
-        Outcome::ProducerIds { first, count } => {
-            writer.tag(8).i64(first.0);
-            writer.u32(*count);
-        }
-        Outcome::PartitionsAdded { partitions } => writer.tag(9).u32(*partitions),
-        Outcome::PartitionsMove { changed } => writer.tag(10).u32(*changed),
-        Outcome::BrokerDrains { replicas } => writer.tag(11).u32(*replicas),
-        Outcome::BrokerRemoved => writer.u8(12),
-        Outcome::FeatureLevel { level } => writer.tag(13).u32(level.0),
-        Outcome::Joined { node } => writer.tag(14).u64(node.to_u64()),
-    }
+stored! {
+    enum Outcome {
+        1 => Formed { cluster },
+        2 => Registered { incarnation },
+        3 => Incarnation { incarnation },
+        4 => TopicCreated { topic, partitions, replication_factor },
+        5 => TopicDeleted,
+        6 => ConfigsSet,
+        7 => Reported { accepted },
+        8 => ProducerIds { first, count },
+        9 => PartitionsAdded { partitions },
+        10 => PartitionsMove { changed },
+        11 => BrokerDrains { replicas },
+        12 => BrokerRemoved,
+        13 => FeatureLevel { level },
+        14 => Joined { node },
+    };
+    struct Rejection { code, message };
+    type ErrorCode as i32 =
+        |code| code.number(), |number| Self::from_number(number).or(Some(Self::UnknownServerError));
 }

@@ -15,6 +15,7 @@ use std::fmt;
 use tidelog_types::{FeatureLevel, FeatureLevels};
 
 use super::Address;
+use crate::codec::{DecodeError, Reader, Writer};
 
 /// The listener name of the fake address that carries a broker's software version. No real listener
 /// uses it.
@@ -34,6 +35,27 @@ pub struct Software {
     commit: String,
     /// The feature levels that the build supports.
     pub levels: FeatureLevels,
+}
+
+/// Stores a broker's software as its last address.
+pub(super) struct SoftwareAsAddress;
+
+impl SoftwareAsAddress {
+    pub(super) fn write(writer: &mut Writer, addresses: &[Address], software: &Option<Software>) {
+        let software = software.as_ref().map(Software::to_address);
+        writer.list(Vec::from_iter(addresses.iter().chain(&software)).into_iter());
+    }
+
+    pub(super) fn read(
+        reader: &mut Reader<'_>,
+    ) -> Result<(Vec<Address>, Option<Software>), DecodeError> {
+        let mut addresses: Vec<Address> = reader.read()?;
+        // If the last address doesn't parse as a version, keep it as an ordinary address, as older
+        // builds do.
+        let software = addresses.last().and_then(Software::from_address);
+        addresses.pop_if(|_| software.is_some());
+        Ok((addresses, software))
+    }
 }
 
 impl Software {

@@ -8,6 +8,7 @@ use tidelog_types::TopicId;
 
 use super::diff::differing;
 use super::{Partition, Topic};
+use crate::codec::ByKey;
 
 /// All topics, including those being deleted.
 ///
@@ -16,6 +17,13 @@ use super::{Partition, Topic};
 pub(super) struct TopicTable {
     by_id: OrdMap<TopicId, Arc<Topic>>,
     partitions: usize,
+}
+
+stored! {
+    struct TopicTable { by_id as ByKey } derived { partitions } check |table| {
+        table.partitions = table.values().map(|topic| topic.partitions.len()).sum();
+        true
+    };
 }
 
 impl TopicTable {
@@ -72,13 +80,5 @@ impl Index<&TopicId> for TopicTable {
 
     fn index(&self, id: &TopicId) -> &Topic {
         self.get(id).expect("the topic exists")
-    }
-}
-
-impl FromIterator<Topic> for TopicTable {
-    fn from_iter<I: IntoIterator<Item = Topic>>(topics: I) -> Self {
-        let mut table = Self::default();
-        topics.into_iter().for_each(|topic| table.insert(topic));
-        table
     }
 }

@@ -4,11 +4,8 @@
 //! them. So a full index can drop entries. It drops those of short transactions, whose markers are
 //! close to their records and cheap to find.
 
+use tidelog_types::Offset;
 use tidelog_types::transaction::AbortedTransaction;
-use tidelog_types::{Offset, ProducerId};
-
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
 
 /// The maximum number of aborted transactions in a partition's index. Each takes 24 bytes.
 pub const ABORTED_INDEX_MAX: usize = 4_096;
@@ -29,6 +26,14 @@ pub struct AbortedIndex {
     dropped_span: u64,
     /// The log start offset when entries were last dropped for being below it.
     trimmed_to: Offset,
+}
+
+stored! {
+    struct AbortedIndex { entries, dropped_to, dropped_span, trimmed_to } check |index| {
+        index.entries.is_sorted_by(|earlier, later| earlier.marker < later.marker)
+            && index.entries.iter().all(|entry| entry.first <= entry.marker)
+    };
+    struct AbortedTransaction { producer, first, marker } = Self::new(producer, first, marker);
 }
 
 impl AbortedIndex {
@@ -83,30 +88,6 @@ impl AbortedIndex {
         self.dropped_to = self.dropped_to.max(to);
         self.dropped_span = self.dropped_span.max(longest);
     }
-
-    pub(super) fn write(&self, writer: &mut Writer) {
-        writer.list(self.entries.iter(), |writer, entry| {
-            writer.i64(entry.producer.0);
-            writer.u64(entry.first.0);
-            writer.u64(entry.marker.0);
-        });
-        writer.u64(self.dropped_to.0);
-        writer.u64(self.dropped_span);
-        writer.u64(self.trimmed_to.0);
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let entries = reader.list(|reader| {
-            let (producer, first) = (ProducerId(reader.i64()?), Offset(reader.u64()?));
-            Ok(AbortedTransaction::new(producer, first, Offset(reader.u64()?)))
-        })?;
-        let is_sorted = entries.is_sorted_by(|a, b| a.marker < b.marker);
-        if !is_sorted || entries.iter().any(|entry| entry.first > entry.marker) {
-            return Err(reader.malformed());
-        }
-        let (dropped_to, dropped_span) = (Offset(reader.u64()?), reader.u64()?);
-        Ok(Self { entries, dropped_to, dropped_span, trimmed_to: Offset(reader.u64()?) })
-    }
 }
 
 const fn span(entry: &AbortedTransaction) -> u64 {
@@ -115,6 +96,8 @@ const fn span(entry: &AbortedTransaction) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use tidelog_types::ProducerId;
+
     use super::*;
 
     #[test]

@@ -66,6 +66,7 @@ mod epochs;
 mod event;
 #[cfg(test)]
 mod eviction_tests;
+mod legacy;
 mod machine;
 mod overlay;
 mod producers;
@@ -97,7 +98,6 @@ pub use transactions::{OpenTransaction, Transactions};
 pub use write_mode::{
     MIRROR_OFFSET_MAX, ModeCommand, RESTORE_REVISION, SourceCheckpoint, WriteMode, WriteState,
 };
-pub(crate) use write_mode::{read_range, write_range};
 
 #[allow(deprecated, reason = "keeps the old paths working")]
 pub use crate::deprecated::{Answer, BatchAnswer};

@@ -4,9 +4,6 @@ use std::ops::Range;
 
 use tidelog_types::{Offset, Timestamp};
 
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
-
 /// The most ranges. Beyond that, two neighbours are merged and keep the later time, so a record can
 /// expire late but never early.
 const RANGES_MAX: usize = 64;
@@ -15,6 +12,13 @@ const RANGES_MAX: usize = 64;
 /// are sorted, and don't overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StableTimes(Vec<(Range<Offset>, Timestamp)>);
+
+stored! {
+    type StableTimes as Vec<(Range<Offset>, Timestamp)> = |times| times.0.clone(), |ranges| {
+        let is_sorted = ranges.is_sorted_by(|earlier, later| earlier.0.end <= later.0.start);
+        (is_sorted && ranges.len() <= RANGES_MAX).then_some(Self(ranges))
+    };
+}
 
 impl StableTimes {
     pub(super) fn of(&self, offset: Offset) -> Option<Timestamp> {
@@ -41,23 +45,6 @@ impl StableTimes {
 
     pub(super) fn forget_below(&mut self, offset: Offset) {
         self.0.retain(|(range, _)| range.end > offset);
-    }
-
-    pub(super) fn write(&self, writer: &mut Writer) {
-        writer.list(self.0.iter(), |writer, (range, time)| {
-            writer.u64(range.start.0);
-            writer.u64(range.end.0);
-            writer.i64(time.0);
-        });
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let ranges = reader.list(|reader| {
-            Ok((Offset(reader.u64()?)..Offset(reader.u64()?), Timestamp(reader.i64()?)))
-        })?;
-        let is_valid = ranges.len() <= RANGES_MAX
-            && ranges.is_sorted_by(|earlier, later| earlier.0.end <= later.0.start);
-        if is_valid { Ok(Self(ranges)) } else { Err(reader.malformed()) }
     }
 }
 

@@ -8,8 +8,7 @@ use tidelog_types::{Offset, ProducerEpoch, ProducerId, Timestamp, canary};
 
 use super::AbortedIndex;
 use super::stable_times::StableTimes;
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
+use crate::codec::TAGGED;
 
 /// A transaction that has records in the partition, but no marker yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +34,11 @@ pub struct Transactions {
     records_end: Option<Offset>,
     /// Kept only for the records that a queue has yet to read.
     pub(super) stable_times: Arc<StableTimes>,
+}
+
+stored! {
+    struct Transactions { open, aborted, records_end, stable_times since TAGGED };
+    struct OpenTransaction { epoch, first, end, since } check |open| open.first < open.end;
 }
 
 impl Transactions {
@@ -108,34 +112,5 @@ impl Transactions {
 
     pub(super) fn trim(&mut self, log_start: Offset) {
         Arc::make_mut(&mut self.aborted).trim(log_start);
-    }
-
-    pub(super) fn write(&self, writer: &mut Writer) {
-        writer.list(self.open.iter(), |writer, (producer, open)| {
-            writer.i64(producer.0);
-            writer.i16(open.epoch.0);
-            writer.u64(open.first.0);
-            writer.u64(open.end.0);
-            writer.i64(open.since.0);
-        });
-        self.aborted.write(writer);
-        writer.option(self.records_end.map(|end| end.0), Writer::u64);
-    }
-
-    pub(super) fn read(
-        reader: &mut Reader<'_>,
-        high_watermark: Offset,
-    ) -> Result<Self, DecodeError> {
-        let open = reader.ascending_by_key(|reader| {
-            let (producer, epoch) = (ProducerId(reader.i64()?), ProducerEpoch(reader.i16()?));
-            let (first, end) = (Offset(reader.u64()?), Offset(reader.u64()?));
-            if first >= end || end > high_watermark {
-                return Err(reader.malformed());
-            }
-            Ok((producer, OpenTransaction { epoch, first, end, since: Timestamp(reader.i64()?) }))
-        })?;
-        let aborted = Arc::new(AbortedIndex::read(reader)?);
-        let records_end = reader.option(Reader::u64)?.map(Offset);
-        Ok(Self { open, aborted, records_end, stable_times: Arc::default() })
     }
 }

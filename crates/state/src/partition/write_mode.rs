@@ -3,25 +3,11 @@
 //! The metadata holds the mode that a topic should have, with a revision, and each leader commits it
 //! to its partition's log. The metadata alone would not be enough: a new leader with stale metadata
 //! would copy records from the source after local ones.
-//!
-//! ```text
-//! command     version u8 = 1 | tag u8 | revision u64 | body
-//!               16 set:        mode u8 | gap u64 | source_end u64
-//!               17 checkpoint: checkpoint
-//! state       revision u64 | mode u8 | settled_at u64 | mirrored_from u64 | handover range |
-//!             gaps list of range | checkpoint
-//! checkpoint  end u64 | caught_up option i64 | lost option (range, time i64) | stop text
-//! range       start u64 | end u64
-//! ```
 
 use std::ops::Range;
 
 use tidelog_types::{Gaps, Offset, Timestamp};
 
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
-
-const VERSION: u8 = 1;
 const SET: u8 = 16;
 const CHECKPOINT: u8 = 17;
 
@@ -151,119 +137,24 @@ impl WriteState {
             if gap == 0 { copied } else { self.source.end.plus(gap.min(MIRROR_OFFSET_MAX)) };
         self.handover = copied..first;
     }
-
-    pub(super) fn write(&self, writer: &mut Writer) {
-        writer.u64(self.revision);
-        self.mode.write(writer);
-        writer.u64(self.settled_at.0);
-        writer.u64(self.mirrored_from.0);
-        write_range(writer, self.handover.clone());
-        writer.list(self.gaps.iter(), write_range);
-        self.source.write(writer);
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            revision: reader.u64()?,
-            mode: WriteMode::read(reader)?,
-            settled_at: Offset(reader.u64()?),
-            mirrored_from: Offset(reader.u64()?),
-            handover: read_range(reader)?,
-            gaps: reader.list(read_range)?.into_iter().collect(),
-            source: SourceCheckpoint::read(reader)?,
-        })
-    }
 }
 
 impl ModeCommand {
     /// Whether `bytes` are such a command, and not another command of a partition.
     #[must_use]
     pub fn is_encoded_in(bytes: &[u8]) -> bool {
-        matches!(bytes, [VERSION, SET | CHECKPOINT, ..])
-    }
-
-    /// Encodes the command for the Raft log.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::new(VERSION);
-        match self {
-            Self::Set { revision, mode, gap, source_end } => {
-                writer.tag(SET).u64(*revision);
-                mode.write(&mut writer);
-                writer.u64(*gap);
-                writer.u64(source_end.0);
-            }
-            Self::Checkpoint(revision, source) => {
-                writer.tag(CHECKPOINT).u64(*revision);
-                source.write(&mut writer);
-            }
-        }
-        writer.finish()
-    }
-
-    /// The inverse of [`ModeCommand::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are malformed or have a newer format version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Reader::new("write mode command", VERSION, bytes)?.read_all(|reader| match reader.u8()? {
-            SET => Ok(Self::Set {
-                revision: reader.u64()?,
-                mode: WriteMode::read(reader)?,
-                gap: reader.u64()?,
-                source_end: Offset(reader.u64()?),
-            }),
-            CHECKPOINT => Ok(Self::Checkpoint(reader.u64()?, SourceCheckpoint::read(reader)?)),
-            _ => Err(reader.malformed()),
-        })
+        matches!(bytes, [1, SET | CHECKPOINT, ..])
     }
 }
 
-impl WriteMode {
-    pub(crate) fn write(self, writer: &mut Writer) {
-        writer.u8(match self {
-            Self::Writable => 0,
-            Self::ReadOnly => 1,
-            Self::Mirror => 2,
-        });
-    }
+encode_and_decode!(ModeCommand, "write mode command");
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        match reader.u8()? {
-            0 => Ok(Self::Writable),
-            1 => Ok(Self::ReadOnly),
-            2 => Ok(Self::Mirror),
-            _ => Err(reader.malformed()),
-        }
-    }
-}
-
-impl SourceCheckpoint {
-    fn write(&self, writer: &mut Writer) {
-        writer.u64(self.end.0);
-        writer.option(self.caught_up.map(|time| time.0), Writer::i64);
-        writer.option(self.lost.clone(), |writer, (offsets, time)| {
-            write_range(writer, offsets);
-            writer.i64(time.0);
-        });
-        writer.text(&self.stop);
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            end: Offset(reader.u64()?),
-            caught_up: reader.option(Reader::i64)?.map(Timestamp),
-            lost: reader.option(|reader| Ok((read_range(reader)?, Timestamp(reader.i64()?))))?,
-            stop: reader.text()?,
-        })
-    }
-}
-
-pub(crate) fn write_range(writer: &mut Writer, range: Range<Offset>) {
-    writer.u64(range.start.0);
-    writer.u64(range.end.0);
-}
-
-pub(crate) fn read_range(reader: &mut Reader<'_>) -> Result<Range<Offset>, DecodeError> {
-    Ok(Offset(reader.u64()?)..Offset(reader.u64()?))
+stored! {
+    enum ModeCommand {
+        SET => Set { revision, mode, gap, source_end },
+        CHECKPOINT => Checkpoint(revision, source),
+    };
+    enum WriteMode { 0 => Writable, 1 => ReadOnly, 2 => Mirror };
+    struct WriteState { revision, mode, settled_at, mirrored_from, handover, gaps, source };
+    struct SourceCheckpoint { end, caught_up, lost, stop };
 }

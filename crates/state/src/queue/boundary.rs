@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 
 use tidelog_types::{Offset, ProducerId};
 
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
-
 /// Divides a partition's records into earlier and later ones.
 ///
 /// No single offset can do that while transactions overlap. So a boundary has an offset, and the
@@ -18,6 +15,10 @@ pub struct Boundary {
     pub end: Offset,
     /// The first offset of each open transaction, by its producer.
     pub open: BTreeMap<ProducerId, Offset>,
+}
+
+stored! {
+    struct Boundary { end, open };
 }
 
 impl Boundary {
@@ -39,20 +40,5 @@ impl Boundary {
     pub fn precedes(&self, offset: Offset, transaction: Option<ProducerId>) -> bool {
         let first = transaction.and_then(|producer| self.open.get(&producer));
         offset >= first.copied().unwrap_or(self.end)
-    }
-
-    pub(super) fn write(&self, writer: &mut Writer) {
-        writer.u64(self.end.0);
-        writer.list(self.open.iter(), |writer, (producer, first)| {
-            writer.i64(producer.0);
-            writer.u64(first.0);
-        });
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let end = Offset(reader.u64()?);
-        let open = reader
-            .ascending_by_key(|reader| Ok((ProducerId(reader.i64()?), Offset(reader.u64()?))))?;
-        Ok(Self { end, open })
     }
 }

@@ -113,6 +113,11 @@ inventory!(Queue {
 } nested: settings);
 
 impl Queue {
+    /// Whether the queue has fields that need the feature level `protection`.
+    pub(crate) const fn has_permissions(&self) -> bool {
+        self.is_guest || self.delegator.is_some()
+    }
+
     /// A queue that the metadata has not accepted yet.
     #[must_use]
     pub fn new(name: QualifiedName, topic: TopicId, group: GroupName) -> Self {

@@ -1,10 +1,4 @@
 //! What has happened to a queue in one partition, beyond its unfinished records.
-//!
-//! ```text
-//! history   list of (reason u8, count u64), by reason | misplaced u64 | boundary
-//!           | replayed_end u64 | replayed_at i64 | compacted_end u64 | imported_end u64
-//! boundary  end u64 | list of (producer i64, first u64), by producer
-//! ```
 
 use std::collections::BTreeMap;
 
@@ -12,8 +6,6 @@ use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 
 use super::Boundary;
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
 
 /// A queue's counters, and what its last start, seek or purge means for the records that it has not
 /// read yet.
@@ -52,34 +44,8 @@ pub struct Replay {
     pub imported_end: Offset,
 }
 
-impl History {
-    pub(super) fn write(&self, writer: &mut Writer) {
-        writer.list(self.drops.iter(), |writer, (reason, count)| {
-            writer.tag(*reason as u8).u64(*count);
-        });
-        writer.u64(self.misplaced);
-        self.start.write(writer);
-        writer.u64(self.replay.end.0);
-        writer.i64(self.replay.time.0);
-        writer.u64(self.replay.compacted_end.0);
-        writer.u64(self.replay.imported_end.0);
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let drops = reader.ascending_by_key(|reader| {
-            let reason = DropReason::ALL.get(usize::from(reader.u8()?));
-            Ok((*reason.ok_or_else(|| reader.malformed())?, reader.u64()?))
-        })?;
-        Ok(Self {
-            drops,
-            misplaced: reader.u64()?,
-            start: Boundary::read(reader)?,
-            replay: Replay {
-                end: Offset(reader.u64()?),
-                time: Timestamp(reader.i64()?),
-                compacted_end: Offset(reader.u64()?),
-                imported_end: Offset(reader.u64()?),
-            },
-        })
-    }
+stored! {
+    struct History { drops, misplaced, start, replay };
+    struct Replay { end, time, compacted_end, imported_end };
+    type DropReason as u8 = |reason| *reason as u8, |tag| Self::ALL.get(usize::from(tag)).copied();
 }

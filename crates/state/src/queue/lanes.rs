@@ -9,9 +9,6 @@
 //! priority  0 0 2 0 1 0 2 1 0 0 |
 //!               lane 0 ^   ^    ^ cursor
 //!                   lane 1 |
-//!
-//! lanes  list of (priority u8, next u64, counted_from u64, records u64, bytes u64, doubtful u64),
-//!        by priority
 //! ```
 //!
 //! A record with a due time is never in a lane. It gets an entry at once, so that its timer runs.
@@ -23,8 +20,6 @@ use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 
 use super::{Backlog, RecordInfo, TableChange};
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
 
 /// A queue's lanes in one partition, by priority. No lane is empty.
 pub type Lanes = BTreeMap<u8, Lane>;
@@ -45,6 +40,11 @@ pub struct Lane {
     pub bytes: u64,
     /// An upper bound on the number of records before `counted_from`.
     pub doubtful: u64,
+}
+
+stored! {
+    struct Lane { next, counted_from, records, bytes, doubtful }
+        check |lane| lane.next <= lane.counted_from;
 }
 
 impl Lane {
@@ -209,26 +209,4 @@ impl Backlog {
         self.are_lanes_changed = true;
         &mut self.table.lanes
     }
-}
-
-pub(super) fn write(writer: &mut Writer, lanes: &Lanes) {
-    writer.list(lanes.iter(), |writer, (priority, lane)| {
-        writer.u8(*priority);
-        let Lane { next, counted_from, records, bytes, doubtful } = *lane;
-        [next.0, counted_from.0, records, bytes, doubtful].into_iter().for_each(|n| writer.u64(n));
-    });
-}
-
-pub(super) fn read(reader: &mut Reader<'_>) -> Result<Lanes, DecodeError> {
-    reader.ascending_by_key(|reader| {
-        let priority = reader.u8()?;
-        let lane = Lane {
-            next: Offset(reader.u64()?),
-            counted_from: Offset(reader.u64()?),
-            records: reader.u64()?,
-            bytes: reader.u64()?,
-            doubtful: reader.u64()?,
-        };
-        if lane.next <= lane.counted_from { Ok((priority, lane)) } else { Err(reader.malformed()) }
-    })
 }

@@ -46,11 +46,12 @@ mod backlog;
 mod boundary;
 mod command;
 mod definition;
-mod definition_encoding;
+mod encoding;
 mod expiry;
 mod history;
 mod index;
 mod lanes;
+mod legacy;
 mod position;
 mod restore;
 mod settle;
@@ -63,7 +64,6 @@ pub use definition::{
     DeadLetterTarget, Delegator, NAME_BYTES_MAX, Overflow, Owner, QualifiedName, Queue, QueueId,
     QueueSettings, SHARE_NAMESPACE_PREFIX, Start,
 };
-pub(crate) use definition_encoding::{read_name, read_pairs, write_name, write_pairs};
 pub use history::{History, Replay};
 pub use lanes::{Lane, Lanes};
 pub use settle::{Action, SettleOutcome};

@@ -1,26 +1,13 @@
 //! The replicated progress of a partition's queues, and its format.
-//!
-//! ```text
-//! tables  revision u64 | list of (queue u64, table), by queue
-//! table   cursor u64 | retains u8 | has_had_consumer u8 | list of (offset u64, entry), by offset
-//! entry   timestamp i64 | expires option i64 | key option u32 | deliveries u32 | failures u32
-//!         | first_delivered i64 | lease u64 | optional rank | state
-//! rank    128 u8 | priority u8 | value_bytes u32, unless both are 0
-//! state   0 available | 1 leased: deadline i64 | 2 waiting: due i64
-//!         | 3 dying: reason u8, since i64, error text
-//!
-//! histories  for each table: history (see `history.rs`) | list of dead-lettered offsets u64
-//! all lanes  for each table: lanes (see `lanes.rs`)
-//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 
-use super::{History, Lanes, QueueId, TableChange, lanes};
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
+use super::legacy::Rank;
+use super::{History, Lanes, QueueId, TableChange};
+use crate::codec::TAGGED;
 
 /// The most unfinished records that one queue tracks in a partition. The tables are part of every
 /// checkpoint, so they are bounded. At the limit, the cursor waits.
@@ -35,9 +22,6 @@ pub const DEAD_LETTERED_MAX: usize = 50_000;
 
 /// The most queues on one topic.
 pub const QUEUES_PER_TOPIC_MAX: usize = 100;
-
-/// The byte that starts an entry's rank. No state has this tag.
-const RANK_TAG: u8 = 128;
 
 /// Identifies a lease. The broker that asks for records draws it at random and keeps it when it
 /// retries, so a retry gets the same records.
@@ -58,8 +42,8 @@ impl LeaseId {
 pub struct Tables {
     revision: u64,
     pub(super) tables: BTreeMap<QueueId, Table>,
-    has_histories: bool,
-    has_lanes: bool,
+    pub(super) has_histories: bool,
+    pub(super) has_lanes: bool,
 }
 
 inventory!(Tables {
@@ -162,9 +146,27 @@ pub enum DeathReason {
     MaxLength,
 }
 
-impl DeathReason {
-    const ALL: [Self; 4] = [Self::Rejected, Self::DeliveryLimit, Self::Expired, Self::MaxLength];
+stored! {
+    struct Tables { revision, tables, has_histories since TAGGED, has_lanes since TAGGED };
+    struct Table {
+        cursor, retains, has_had_consumer, entries, history since TAGGED,
+        dead_lettered since TAGGED, lanes since TAGGED,
+    } check |table| table.is_below_cursor();
+    struct Entry {
+        timestamp, expires, key, deliveries, failures, first_delivered, lease,
+        priority & value_bytes was Rank, state,
+    };
+    struct LeaseId(_);
+    enum EntryState {
+        0 => Available,
+        1 => Leased(deadline),
+        2 => Waiting(due),
+        3 => Dying { reason, since, error },
+    };
+    enum DeathReason { 0 => Rejected, 1 => DeliveryLimit, 2 => Expired, 3 => MaxLength };
+}
 
+impl DeathReason {
     /// RabbitMQ's name for the reason.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -265,58 +267,6 @@ impl Tables {
             }
         }
     }
-
-    pub(crate) fn write(&self, writer: &mut Writer) {
-        writer.u64(self.revision);
-        writer.list(self.tables.iter(), |writer, (queue, table)| {
-            writer.u64(queue.0);
-            writer.u64(table.cursor.0);
-            writer.flag(table.retains);
-            writer.flag(table.has_had_consumer);
-            writer.list(table.entries.iter(), |writer, (offset, entry)| {
-                writer.u64(offset.0);
-                entry.write(writer);
-            });
-        });
-    }
-
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let revision = reader.u64()?;
-        let tables =
-            reader.ascending_by_key(|reader| Ok((QueueId(reader.u64()?), Table::read(reader)?)))?;
-        Ok(Self { revision, tables, ..Self::default() })
-    }
-
-    pub(crate) fn write_histories(&self, writer: &mut Writer) {
-        for table in self.tables.values() {
-            table.history.write(writer);
-            writer.list(table.dead_lettered.iter(), |writer, offset| writer.u64(offset.0));
-        }
-    }
-
-    pub(crate) fn read_histories(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        self.has_histories = true;
-        for table in self.tables.values_mut() {
-            table.history = History::read(reader)?;
-            table.dead_lettered = reader.ascending(|reader| reader.u64().map(Offset))?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn write_lanes(&self, writer: &mut Writer) {
-        self.tables.values().for_each(|table| lanes::write(writer, &table.lanes));
-    }
-
-    pub(crate) fn read_lanes(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        self.has_lanes = true;
-        for table in self.tables.values_mut() {
-            table.lanes = lanes::read(reader)?;
-            if table.lanes.values().any(|lane| lane.counted_from > table.cursor) {
-                return Err(reader.malformed());
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Table {
@@ -332,22 +282,15 @@ impl Table {
         self.entries.keys().take(1).copied().fold(self.first_without_entry(), Offset::min)
     }
 
+    /// Whether the invariant holds.
+    pub(super) fn is_below_cursor(&self) -> bool {
+        self.entries.range(self.cursor..).next().is_none()
+            && self.lanes.values().all(|lane| lane.counted_from <= self.cursor)
+    }
+
     /// The offset below which all unfinished records have an entry.
     fn first_without_entry(&self) -> Offset {
         self.lanes.values().map(|lane| lane.next).fold(self.cursor, Offset::min)
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let table = Self {
-            cursor: Offset(reader.u64()?),
-            retains: reader.flag()?,
-            has_had_consumer: reader.flag()?,
-            entries: reader
-                .ascending_by_key(|reader| Ok((Offset(reader.u64()?), Entry::read(reader)?)))?,
-            ..Self::default()
-        };
-        let is_valid = table.entries.range(table.cursor..).next().is_none();
-        if is_valid { Ok(table) } else { Err(reader.malformed()) }
     }
 }
 
@@ -356,65 +299,5 @@ impl Entry {
     #[must_use]
     pub const fn is_leased(&self) -> bool {
         matches!(self.state, EntryState::Leased(_))
-    }
-
-    pub(super) fn write(&self, writer: &mut Writer) {
-        writer.i64(self.timestamp.0);
-        writer.option(self.expires.map(|time| time.0), Writer::i64);
-        writer.option(self.key, Writer::u32);
-        writer.u32(self.deliveries);
-        writer.u32(self.failures);
-        writer.i64(self.first_delivered.0);
-        writer.u64(self.lease.0);
-        if (self.priority, self.value_bytes) != (0, 0) {
-            writer.tag(RANK_TAG).u8(self.priority);
-            writer.u32(self.value_bytes);
-        }
-        match &self.state {
-            EntryState::Available => writer.u8(0),
-            EntryState::Leased(deadline) => writer.tag(1).i64(deadline.0),
-            EntryState::Waiting(due) => writer.tag(2).i64(due.0),
-            EntryState::Dying { reason, since, error } => {
-                writer.tag(3).u8(*reason as u8);
-                writer.i64(since.0);
-                writer.text(error);
-            }
-        }
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let time = |reader: &mut Reader<'_>| reader.i64().map(Timestamp);
-        let mut entry = Self {
-            timestamp: time(reader)?,
-            expires: reader.option(time)?,
-            key: reader.option(Reader::u32)?,
-            deliveries: reader.u32()?,
-            failures: reader.u32()?,
-            first_delivered: time(reader)?,
-            lease: LeaseId(reader.u64()?),
-            priority: 0,
-            value_bytes: 0,
-            state: EntryState::Available,
-        };
-        let mut tag = reader.u8()?;
-        if tag == RANK_TAG {
-            (entry.priority, entry.value_bytes) = (reader.u8()?, reader.u32()?);
-            if (entry.priority, entry.value_bytes) == (0, 0) {
-                return Err(reader.malformed());
-            }
-            tag = reader.u8()?;
-        }
-        entry.state = match tag {
-            0 => EntryState::Available,
-            1 => EntryState::Leased(time(reader)?),
-            2 => EntryState::Waiting(time(reader)?),
-            3 => {
-                let reason = DeathReason::ALL.get(usize::from(reader.u8()?));
-                let reason = *reason.ok_or_else(|| reader.malformed())?;
-                EntryState::Dying { reason, since: time(reader)?, error: reader.text()?.into() }
-            }
-            _ => return Err(reader.malformed()),
-        };
-        Ok(entry)
     }
 }

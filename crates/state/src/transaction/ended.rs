@@ -5,10 +5,6 @@ use std::collections::BTreeMap;
 use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber};
 use tidelog_types::{ProducerEpoch, ProducerId};
 
-use super::encoding::read_number;
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
-
 /// The number of producers whose last marker a partition or a group coordinator remembers. A write
 /// would have to be overtaken by the markers of this many producers to be forgotten.
 pub const ENDED_PRODUCERS_MAX: usize = 10_000;
@@ -28,6 +24,14 @@ struct LastMarker {
     number: TransactionNumber,
     /// Later markers have higher values.
     order: u64,
+}
+
+stored! {
+    struct Ended { producers } derived { by_age } check |ended| {
+        ended.by_age = ended.producers.iter().map(|(id, last)| (last.order, *id)).collect();
+        ended.by_age.len() == ended.producers.len()
+    };
+    struct LastMarker { epoch, number, order };
 }
 
 impl Ended {
@@ -59,27 +63,5 @@ impl Ended {
         {
             self.producers.remove(&oldest);
         }
-    }
-
-    /// Writes a list of `(id i64, epoch i16, number u32, order u64)`, by id.
-    pub(crate) fn write(&self, writer: &mut Writer) {
-        writer.list(self.producers.iter(), |writer, (id, last)| {
-            writer.i64(id.0);
-            writer.i16(last.epoch.0);
-            writer.u32(last.number.get());
-            writer.u64(last.order);
-        });
-    }
-
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let producers = reader.ascending_by_key(|reader| {
-            let (id, epoch) = (ProducerId(reader.i64()?), ProducerEpoch(reader.i16()?));
-            Ok((id, LastMarker { epoch, number: read_number(reader)?, order: reader.u64()? }))
-        })?;
-        let by_age: BTreeMap<_, _> = producers.iter().map(|(id, last)| (last.order, *id)).collect();
-        if by_age.len() != producers.len() {
-            return Err(reader.malformed());
-        }
-        Ok(Self { producers, by_age })
     }
 }

@@ -38,7 +38,6 @@ mod entry;
 mod table;
 
 pub use command::{Command, Outcome, Participant, Protocol};
-pub(crate) use encoding::{read_identity, read_marker, read_number, write_identity, write_marker};
 pub use ended::ENDED_PRODUCERS_MAX;
 pub(crate) use ended::Ended;
 pub use entry::{PARTICIPANTS_MAX, Phase, Transaction};

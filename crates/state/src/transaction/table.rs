@@ -27,6 +27,15 @@ pub struct Table {
     idle: BTreeSet<(Timestamp, TransactionalId)>,
 }
 
+stored! {
+    struct Table { ids } derived { unfinished, idle } check |table| {
+        for (id, transaction) in std::mem::take(&mut table.ids) {
+            table.insert(id, transaction);
+        }
+        table.ids.len() <= IDS_MAX
+    };
+}
+
 impl Table {
     /// Looks up a transactional id.
     #[must_use]

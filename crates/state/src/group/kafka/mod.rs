@@ -27,7 +27,6 @@ mod migration;
 mod mixed;
 mod range;
 mod rebalance;
-pub(super) mod snapshot;
 
 use std::collections::BTreeMap;
 
@@ -36,7 +35,6 @@ use tidelog_types::{ErrorCode, LogIndex, MemberId, Timestamp};
 pub use classic::{ClassicGroup, ClassicMember, ClassicSettings, Phase};
 pub use command::KafkaCommand;
 pub use consumer::{Assignor, KafkaConsumer};
-pub(super) use encoding::{read_command, write_command};
 pub use mixed::ClassicConsumer;
 pub(super) use mixed::classic_members_running;
 pub use rebalance::{CLASSIC_GROUP_BYTES_MAX, CLASSIC_MEMBER_BYTES_MAX, CLASSIC_PROTOCOLS_MAX};

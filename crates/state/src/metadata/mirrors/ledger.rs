@@ -1,21 +1,12 @@
 //! What each mirror has learned about its source. A failover needs that while the source is gone, and a
 //! deletion can be followed only for what is known to be a copy.
-//!
-//! ```text
-//! ledgers  list of (mirror text, ledger), by name
-//!          list of (source_cluster text, copied security tables, ledger), oldest first
-//! ledger   last_schema_id u32 | list of (section u8, key text, value text), by section and key
-//! ```
 
 use std::collections::BTreeMap;
 
 use imbl::OrdMap;
 
 use super::MIRRORS_MAX;
-use crate::DecodeError;
-use crate::codec::{Reader, Writer};
 use crate::metadata::SecurityTables;
-use crate::metadata::security::{read_tables, write_tables};
 
 /// The entries of one mirror. The state machine does not interpret them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,6 +69,15 @@ pub(super) struct Handoff {
     pub(super) ledger: Ledger,
 }
 
+encode_and_decode!(Ledger, "mirror ledger");
+
+stored! {
+    struct Ledgers { by_mirror, handoffs };
+    struct Ledger { last_schema_id, entries };
+    struct Handoff { source_cluster, copied, ledger };
+    type Section as u8 = |section| *section as u8, |tag| Self::ALL.get(usize::from(tag)).copied();
+}
+
 impl Section {
     /// All sections, in the order of their tags.
     pub const ALL: &[Self] = &[
@@ -93,10 +93,6 @@ impl Section {
         Self::OwnRecords,
         Self::OwnConfigs,
     ];
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Self::ALL.get(usize::from(reader.u8()?)).copied().ok_or_else(|| reader.malformed())
-    }
 }
 
 impl Ledger {
@@ -143,38 +139,6 @@ impl Ledger {
             ..*self
         }
     }
-
-    /// Encodes the ledger for a cluster that rejoins.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::new(1);
-        self.write(&mut writer);
-        writer.finish()
-    }
-
-    /// The inverse of [`Ledger::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are malformed or have a newer format version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Reader::new("mirror ledger", 1, bytes)?.read_all(Self::read)
-    }
-
-    fn write(&self, writer: &mut Writer) {
-        writer.u32(self.last_schema_id);
-        writer.list(self.entries.iter(), |writer, ((section, key), value)| {
-            writer.tag(*section as u8).text(key);
-            writer.text(value);
-        });
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let last_schema_id = reader.u32()?;
-        let entries = reader.ascending_by_key(|reader| {
-            Ok(((Section::read(reader)?, reader.text()?), reader.text()?))
-        })?;
-        Ok(Self { entries: entries.into_iter().collect(), last_schema_id })
-    }
 }
 
 impl Ledgers {
@@ -198,31 +162,5 @@ impl Ledgers {
             self.handoffs.remove(0);
         }
         self.handoffs.push(handoff);
-    }
-
-    pub(in crate::metadata) fn write(&self, writer: &mut Writer) {
-        writer.list(self.by_mirror.iter(), |writer, (name, ledger)| {
-            writer.text(name);
-            ledger.write(writer);
-        });
-        writer.list(self.handoffs.iter(), |writer, handoff| {
-            writer.text(&handoff.source_cluster);
-            write_tables(writer, &handoff.copied);
-            handoff.ledger.write(writer);
-        });
-    }
-
-    pub(in crate::metadata) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            by_mirror: reader
-                .ascending_by_key(|reader| Ok((reader.text()?, Ledger::read(reader)?)))?,
-            handoffs: reader.list(|reader| {
-                Ok(Handoff {
-                    source_cluster: reader.text()?,
-                    copied: read_tables(reader)?,
-                    ledger: Ledger::read(reader)?,
-                })
-            })?,
-        })
     }
 }

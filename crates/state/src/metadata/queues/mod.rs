@@ -7,6 +7,7 @@
 mod change;
 mod encoding;
 mod exchange;
+mod legacy;
 mod limits;
 mod protection;
 mod routes;

@@ -18,7 +18,6 @@ pub use self::acls::{AclTable, Requester};
 pub use self::change::{
     ACLS_MAX, QUOTAS_MAX, SCRAM_ITERATIONS, SecurityChange, TOKENS_MAX, USERS_MAX,
 };
-pub(super) use self::encoding::{read_change, read_tables, write_change, write_tables};
 
 /// The users, tokens, ACLs and quotas of a cluster. Each table is copied only when it changes.
 ///

@@ -3,16 +3,10 @@
 //! A *claim* is an empty object with a rising number and a random name. A broker commits the name, and only
 //! then uploads the object. So a store without a known claim is not the cluster's, and an unknown claim comes
 //! from disks with another history. Only the first claim is uploaded before it is committed. It has number 0.
-//!
-//! ```text
-//! claims  stored option id | recent list of id
-//! ```
 
 use tidelog_types::ErrorCode;
 
-use crate::DecodeError;
 use crate::archive::ObjectId;
-use crate::codec::{Reader, Writer};
 use crate::metadata::Rejection;
 
 /// How many claims are remembered. An older one proves nothing, because its upload may have been delayed.
@@ -25,6 +19,10 @@ pub struct Claims {
     stored: Option<ObjectId>,
     /// The last ones, with consecutive numbers.
     recent: Vec<ObjectId>,
+}
+
+stored! {
+    struct Claims { stored, recent };
 }
 
 /// What the claims in a store say about it.
@@ -93,15 +91,6 @@ impl Claims {
             }
         }
         Ok(())
-    }
-
-    pub(super) fn write(&self, writer: &mut Writer) {
-        writer.option(self.stored, |writer, id| id.write(writer));
-        writer.list(self.recent.iter(), |writer, id| id.write(writer));
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { stored: reader.option(ObjectId::read)?, recent: reader.list(ObjectId::read)? })
     }
 }
 

@@ -7,6 +7,7 @@
 mod change;
 mod claims;
 mod encoding;
+mod legacy;
 mod plan;
 pub(super) mod policy;
 mod restore;

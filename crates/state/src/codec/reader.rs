@@ -1,0 +1,91 @@
+//! Decodes values from the front of a slice.
+
+use super::{DecodeError, Stored, TAGGED};
+
+/// A decoding in progress.
+#[derive(Debug)]
+pub(crate) struct Reader<'a> {
+    what: &'static str,
+    version: u8,
+    rest: &'a [u8],
+}
+
+impl<'a> Reader<'a> {
+    /// Reads the version byte and checks that it is in `1..=known`. `what` is the name that error
+    /// messages use for the data being decoded, such as "metadata snapshot".
+    pub(crate) fn new(what: &'static str, known: u8, bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        match bytes.split_first() {
+            Some((&version, rest)) if (1..=known).contains(&version) => {
+                Ok(Self { what, version, rest })
+            }
+            Some((&version, _)) if version > known => {
+                Err(DecodeError::NewerFormat { what, version, known })
+            }
+            _ => Err(DecodeError::Malformed { what }),
+        }
+    }
+
+    pub(crate) const fn version(&self) -> u8 {
+        self.version
+    }
+
+    pub(crate) const fn is_legacy(&self) -> bool {
+        self.version < TAGGED
+    }
+
+    /// Reads one value, which must use up all the bytes.
+    pub(crate) fn read_all<T>(
+        mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<T, DecodeError> {
+        let value = read(&mut self)?;
+        self.require(self.rest.is_empty()).map(|()| value)
+    }
+
+    pub(crate) fn read<T: Stored>(&mut self) -> Result<T, DecodeError> {
+        T::read(self)
+    }
+
+    /// Reads a value that must satisfy `check`, which may also fill in its derived fields.
+    pub(crate) fn read_if<T: Stored>(
+        &mut self,
+        check: impl FnOnce(&mut T) -> bool,
+    ) -> Result<T, DecodeError> {
+        let mut value = self.read()?;
+        self.require(check(&mut value)).map(|()| value)
+    }
+
+    /// Skips the next byte if it is `tag`, and returns whether it did.
+    pub(crate) fn skip_tag(&mut self, tag: u8) -> bool {
+        self.rest.strip_prefix(&[tag]).map(|rest| self.rest = rest).is_some()
+    }
+
+    pub(crate) fn blob(&mut self) -> Result<&'a [u8], DecodeError> {
+        let bytes: u32 = self.read()?;
+        self.raw(bytes as usize)
+    }
+
+    pub(crate) fn text(&mut self) -> Result<&'a str, DecodeError> {
+        std::str::from_utf8(self.blob()?).map_err(|_| self.malformed())
+    }
+
+    /// Reads a list whose items are strictly ascending by `is_before`.
+    pub(crate) fn ascending<T: Stored>(
+        &mut self,
+        is_before: impl Fn(&T, &T) -> bool,
+    ) -> Result<Vec<T>, DecodeError> {
+        self.read_if(|items: &mut Vec<T>| items.is_sorted_by(is_before))
+    }
+
+    pub(crate) fn require(&self, is_valid: bool) -> Result<(), DecodeError> {
+        if is_valid { Ok(()) } else { Err(self.malformed()) }
+    }
+
+    pub(crate) const fn malformed(&self) -> DecodeError {
+        DecodeError::Malformed { what: self.what }
+    }
+
+    pub(super) fn raw(&mut self, bytes: usize) -> Result<&'a [u8], DecodeError> {
+        self.rest.split_off(..bytes).ok_or_else(|| self.malformed())
+    }
+}

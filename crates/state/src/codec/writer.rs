@@ -1,0 +1,72 @@
+//! Encodes values into a buffer.
+
+use super::{Stored, TAGGED};
+
+/// An encoding in progress.
+#[derive(Debug)]
+pub(crate) struct Writer {
+    version: u8,
+    bytes: Vec<u8>,
+}
+
+impl Writer {
+    /// Starts an encoding with the given format version.
+    pub(crate) fn new(version: u8) -> Self {
+        Self { version, bytes: vec![version] }
+    }
+
+    pub(crate) const fn version(&self) -> u8 {
+        self.version
+    }
+
+    pub(crate) const fn is_legacy(&self) -> bool {
+        self.version < TAGGED
+    }
+
+    pub(crate) fn finish(self) -> Vec<u8> {
+        self.bytes
+    }
+
+    pub(crate) fn write(&mut self, value: &impl Stored) -> &mut Self {
+        value.write(self);
+        self
+    }
+
+    pub(crate) fn tag(&mut self, tag: u8) -> &mut Self {
+        self.write(&tag)
+    }
+
+    pub(crate) fn blob(&mut self, value: &[u8]) {
+        self.length(value.len());
+        self.raw(value);
+    }
+
+    pub(crate) fn option(&mut self, value: Option<&impl Stored>) {
+        self.write(&value.is_some());
+        value.into_iter().for_each(|value| value.write(self));
+    }
+
+    pub(crate) fn list<'a, T: Stored + 'a>(&mut self, items: impl ExactSizeIterator<Item = &'a T>) {
+        self.length(items.len());
+        items.for_each(|item| item.write(self));
+    }
+
+    /// Writes a map, whose keys must be ascending.
+    pub(crate) fn map<'a, K: Stored + 'a, V: Stored + 'a>(
+        &mut self,
+        entries: impl ExactSizeIterator<Item = (&'a K, &'a V)>,
+    ) {
+        self.length(entries.len());
+        for (key, value) in entries {
+            self.write(key).write(value);
+        }
+    }
+
+    pub(crate) fn length(&mut self, length: usize) {
+        self.write(&u32::try_from(length).expect("list and text lengths fit in a u32"));
+    }
+
+    pub(super) fn raw(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+    }
+}
