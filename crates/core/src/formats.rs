@@ -10,7 +10,7 @@ use crate::identity;
 pub struct Format {
     /// The format's name.
     pub name: &'static str,
-    /// The newest version that this build reads. It also reads all earlier versions, starting at 1.
+    /// The newest version that this build reads. It also reads all earlier versions.
     /// It writes this version unless the cluster's feature level requires an older one.
     pub version: u32,
 }
@@ -27,7 +27,7 @@ pub fn formats() -> Vec<Format> {
         format("metadata snapshot", metadata::SNAPSHOT_VERSION.into()),
         format("partition snapshot", partition::SNAPSHOT_VERSION.into()),
         format("group snapshot", group::SNAPSHOT_VERSION.into()),
-        format("archive", tidelog_state::archive::BACKUP_VERSION.into()),
+        format("archive", tidelog_state::archive::VERSION_MAX.into()),
         format("identity", identity::FORMAT),
         format("protocol", tidelog_proto::PROTOCOL),
     ]

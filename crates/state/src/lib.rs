@@ -45,9 +45,9 @@
 //!
 //! Brokers replay old logs, and two versions apply the same log during a rolling upgrade. Changing
 //! the effect of an existing command would therefore make replicas diverge. Put new commands and
-//! new behaviour behind a feature level (see [`metadata`]). The files in
-//! `tests/integration/state/golden/bytes` pin
-//! the encodings. The text of a rejection is not part of the state and can change freely.
+//! new behaviour behind a feature level (see [`metadata`]), and make each new field a tagged field
+//! (see `codec`). `CONTRIBUTING.md` has the steps. The files in `tests/integration/state/golden/bytes`
+//! pin the encodings. The text of a rejection is not part of the state and can change freely.
 
 #[macro_use]
 mod codec;
@@ -63,3 +63,5 @@ pub mod queue;
 pub mod transaction;
 
 pub use codec::DecodeError;
+#[doc(hidden)]
+pub use codec::TaggedLayout;

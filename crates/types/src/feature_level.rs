@@ -78,6 +78,8 @@ impl FeatureLevel {
     pub const BACKUPS: Self = Self(24);
     /// Mirrors record what they have copied and left out, and a failover skips schema ids.
     pub const FAILOVERS: Self = Self(25);
+    /// Commands and snapshots may have tagged fields, and the metadata snapshot has their layout.
+    pub const TAGGED_FIELDS: Self = Self(26);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -107,7 +109,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 25] = [
+pub const FEATURES: [Feature; 26] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -232,6 +234,11 @@ pub const FEATURES: [Feature; 25] = [
         level: FeatureLevel::FAILOVERS,
         name: "failovers",
         allows: "mirrors that remember what they copied and left out, and failovers that skip schema ids and rewind groups",
+    },
+    Feature {
+        level: FeatureLevel::TAGGED_FIELDS,
+        name: "tagged-fields",
+        allows: "stored formats that can gain fields without a new version",
     },
 ];
 

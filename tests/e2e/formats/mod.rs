@@ -4,8 +4,8 @@
 //! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas. From folder 8 on, the
 //! data has transactions, from folder 9 on, queues, from folder 12 on, priorities, from folder 13
 //! on, mirrors, and from folder 14 on, tiered topics with their `bucket`. Folder 15 adds a merged
-//! segment, folder 16 the users of routes, folder 17 claims and recovery points, and folder 18 the
-//! ledgers of mirrors.
+//! segment, folder 16 the users of routes, folder 17 claims and recovery points, folder 18 the
+//! ledgers of mirrors, and folder 19 a metadata snapshot in the tagged layout.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test
 //! --workspace --test e2e formats` adds a new directory. Never modify an existing one.

@@ -9,7 +9,7 @@ use tidelog_state::metadata::{
     self, Address, BrokerSpec, ClusterId, ConfigChange, ConfigScope, LeaderReport, MembersReport,
     PartitionMove, Rejection, Software,
 };
-use tidelog_state::{DecodeError, partition};
+use tidelog_state::{DecodeError, TaggedLayout, partition};
 use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, FeatureLevels, GroupName, Incarnation, LogIndex,
     LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId,
@@ -153,6 +153,41 @@ fn metadata_snapshot_above_the_first_feature_level() {
     assert_eq!(metadata::Machine::decode(&bytes), Ok(machine));
     check("bytes/metadata_snapshot_v4.hex", &hex(&bytes));
     survives_corruption(&bytes, metadata::Machine::decode);
+}
+
+/// These snapshots have the state that the legacy versions keep in sections of their own.
+#[test]
+fn metadata_snapshot_with_tagged_fields() {
+    let level = FeatureLevel::TAGGED_FIELDS;
+    let levels = FeatureLevels { min: FeatureLevel::FIRST, max: level };
+    let software = Software::new("0.2.0", "4f2a", levels);
+    let mut text = String::new();
+    for version in [7, 9, 11, 15, 16] {
+        let legacy = from_hex(&format!("bytes/metadata_snapshot_v{version}.hex"));
+        let mut machine = metadata::Machine::decode(&legacy).unwrap();
+        let upgrade = |broker: &metadata::Broker| metadata::Command::RegisterBroker {
+            broker: BrokerSpec {
+                id: broker.id,
+                incarnation: broker.incarnation,
+                rack: broker.rack.clone(),
+                addresses: broker.addresses.clone(),
+                software: Some(software.clone()),
+            },
+        };
+        let mut commands = Vec::from_iter(machine.brokers().map(upgrade));
+        commands.push(metadata::Command::FinalizeUpgrade { level });
+        for command in commands {
+            assert!(machine.encode()[0] <= 16, "an older broker must be able to read the snapshot");
+            let at = machine.applied().unwrap();
+            let next = LogPosition { index: at.index.next(), ..at };
+            machine.apply(next, &command, Timestamp(0)).reply.unwrap();
+        }
+        let bytes = machine.encode();
+        assert_eq!((bytes[0], metadata::Machine::decode(&bytes)), (26, Ok(machine)));
+        survives_corruption(&bytes, metadata::Machine::decode);
+        writeln!(text, "from version {version}\n{}", hex(&bytes)).unwrap();
+    }
+    check("bytes/metadata_snapshot_v26.hex", &text);
 }
 
 /// The first feature level has only one encoding, the one that older builds use.
@@ -409,11 +444,12 @@ fn group_commands_in_turn() -> Vec<group::Command> {
 }
 
 /// Checks that truncated, extended or corrupted bytes decode to an error or another value, and
-/// never panic.
-pub(crate) fn survives_corruption<T: std::fmt::Debug>(
+/// never panic. The value must also fit the tagged layout.
+pub(crate) fn survives_corruption<T: TaggedLayout + PartialEq + std::fmt::Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
 ) {
+    assert_eq!(decode(bytes).unwrap().through_tagged_layout(), decode(bytes));
     for end in 0..bytes.len() {
         decode(&bytes[..end]).unwrap_err();
     }

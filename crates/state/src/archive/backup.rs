@@ -6,7 +6,7 @@ use super::VERSION;
 use crate::codec::{self, DecodeError, Reader, Stored, Writer};
 use crate::queue::Tables;
 
-/// The version of a [`PartitionBackup`] that has a [`Provenance`].
+/// The legacy version of a [`PartitionBackup`] that has a [`Provenance`].
 pub const BACKUP_VERSION: u8 = 2;
 
 /// The state that is uploaded with each manifest.
@@ -40,7 +40,7 @@ impl PartitionBackup {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let version = self.provenance.map_or(VERSION, |_| BACKUP_VERSION);
-        codec::encode(version, |writer| self.write(writer))
+        codec::encode(version, self)
     }
 
     /// The inverse of [`PartitionBackup::encode`].

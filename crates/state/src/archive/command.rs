@@ -3,7 +3,7 @@
 use tidelog_types::Term;
 
 use super::{Archive, PartitionBackup};
-use crate::codec::{self, DecodeError, Reader, Stored, Writer};
+use crate::codec::{DecodeError, Reader, Writer};
 
 /// The byte that precedes the command, and that no other command of a partition starts with.
 const TAG: u8 = 24;
@@ -31,31 +31,29 @@ impl ArchiveCommand {
     /// Whether `bytes` are such a command, and not another command of a partition.
     #[must_use]
     pub fn is_encoded_in(bytes: &[u8]) -> bool {
-        bytes.starts_with(&[1, TAG])
-    }
-
-    /// Encodes the command for the Raft log.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        codec::encode(1, |writer| self.write(writer.tag(TAG)))
-    }
-
-    /// The inverse of [`ArchiveCommand::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are malformed or have a newer format version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Reader::new("archive command", 1, bytes)?.read_all(|reader| {
-            if reader.skip_tag(TAG) { reader.read() } else { Err(reader.malformed()) }
-        })
+        matches!(bytes, [_, TAG, ..])
     }
 }
+
+encode_and_decode!(ArchiveCommand, "archive command");
 
 stored! {
-    struct ArchiveCommand { term, archive, restored as Encoded };
+    struct ArchiveCommand { term as AfterTag, archive, restored was Encoded };
 }
 
-/// An optional backup as bytes, with its own format version.
+struct AfterTag;
+
+impl AfterTag {
+    fn write(writer: &mut Writer, term: &Term) {
+        writer.tag(TAG).write(term);
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Term, DecodeError> {
+        if reader.skip_tag(TAG) { reader.read() } else { Err(reader.malformed()) }
+    }
+}
+
+/// The legacy layout of the backup: optional bytes, with their own format version.
 struct Encoded;
 
 impl Encoded {

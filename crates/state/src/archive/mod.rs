@@ -25,5 +25,9 @@ pub use self::points::{RecoveryPoint, RecoveryPoints};
 pub use self::replicated::Archive;
 pub use self::row::{Extent, Row, RowKind};
 
-/// The version of the formats in a bucket, except for [`BACKUP_VERSION`].
+/// The version of the formats in a bucket, unless they need [`BACKUP_VERSION`] or have a tagged field.
 pub const VERSION: u8 = 1;
+
+/// The newest version of the formats in a bucket.
+#[doc(hidden)]
+pub const VERSION_MAX: u8 = crate::codec::TAGGED;

@@ -3,7 +3,7 @@
 use tidelog_types::{Offset, Timestamp};
 
 use super::{ObjectId, Origin, VERSION};
-use crate::codec::{self, DecodeError, Reader};
+use crate::codec::{self, DecodeError};
 
 /// A summary of consecutive batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl Extent {
     /// Encodes the footer of a data object: a list with the extent of each block.
     #[must_use]
     pub fn encode_footer(blocks: &[Self]) -> Vec<u8> {
-        codec::encode(VERSION, |writer| writer.list(blocks.iter()))
+        codec::encode(VERSION, &blocks.to_vec())
     }
 
     /// The inverse of [`Extent::encode_footer`].
@@ -102,13 +102,11 @@ impl Extent {
     /// # Errors
     /// If the bytes are malformed or have a newer format version.
     pub fn decode_footer(bytes: &[u8]) -> Result<Vec<Self>, DecodeError> {
-        Reader::new("footer", VERSION, bytes)?.read_all(|reader| {
-            reader.read_if(|blocks: &mut Vec<Self>| {
-                !blocks.is_empty()
-                    && is_contiguous(blocks.iter())
-                    && blocks.iter().all(|block| u32::try_from(block.bytes).is_ok())
-            })
-        })
+        let blocks: Vec<Self> = codec::decode("footer", VERSION, bytes)?;
+        let is_valid = !blocks.is_empty()
+            && is_contiguous(blocks.iter())
+            && blocks.iter().all(|block| u32::try_from(block.bytes).is_ok());
+        is_valid.then_some(blocks).ok_or(DecodeError::Malformed { what: "footer" })
     }
 }
 
@@ -129,7 +127,7 @@ impl Row {
     /// Encodes a page: a list of rows of data objects.
     #[must_use]
     pub fn encode_page(rows: &[Self]) -> Vec<u8> {
-        codec::encode(VERSION, |writer| writer.list(rows.iter()))
+        codec::encode(VERSION, &rows.to_vec())
     }
 
     /// The inverse of [`Row::encode_page`].
@@ -137,11 +135,10 @@ impl Row {
     /// # Errors
     /// If the bytes are malformed or have a newer format version.
     pub fn decode_page(bytes: &[u8]) -> Result<Vec<Self>, DecodeError> {
-        Reader::new("page", VERSION, bytes)?.read_all(|reader| {
-            reader.read_if(|rows: &mut Vec<Self>| {
-                is_contiguous(rows.iter().map(|row| &row.extent)) && !rows.iter().any(Self::is_page)
-            })
-        })
+        let rows: Vec<Self> = codec::decode("page", VERSION, bytes)?;
+        let is_valid =
+            is_contiguous(rows.iter().map(|row| &row.extent)) && !rows.iter().any(Self::is_page);
+        is_valid.then_some(rows).ok_or(DecodeError::Malformed { what: "page" })
     }
 }
 

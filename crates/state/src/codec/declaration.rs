@@ -5,15 +5,16 @@
 ///
 /// ```text
 /// struct TopicId(_);
-/// struct Leaving { node, released };
+/// struct Leaving { node, released; 1 => deadline needs TAGGED_FIELDS };
 /// enum Start { 0 => Earliest, 1 => Latest, 2 => Time(time), 3 => Between { from, to } };
 /// ```
 ///
 /// | Clause | Meaning |
 /// |---|---|
+/// | `; 1 => field needs LEVEL` | A tagged field, and the feature level that it needs. Every new field is one. Never reuse a tag. |
 /// | `field as Layout` | `Layout::write` and `Layout::read` encode the field. `a & b as Layout` gives it several. |
 /// | `field was Layout` | The same, but only in legacy versions. After an enum, `Layout` handles the variants that had other tags. |
-/// | `field since N` | Versions below `N` lack the field, and it gets its default. |
+/// | `field since N` | Versions below `N` lack the field, and it gets its default. With `TAGGED`, a `legacy` module stores it elsewhere. |
 /// | `derived { a, b }` | These fields are not stored. They get their defaults, and `check` can rebuild them. |
 /// | `check function` | The bytes are malformed unless this `fn(&mut Self) -> bool` returns true. |
 /// | `= constructor` | Builds a struct of another crate from its fields. |
@@ -102,7 +103,7 @@ macro_rules! encode_and_decode {
             #[doc = concat!("Encodes the ", $what, ".")]
             #[must_use]
             pub fn encode(&self) -> Vec<u8> {
-                $crate::codec::encode(1, |writer| $crate::codec::Stored::write(self, writer))
+                $crate::codec::encode(1, self)
             }
 
             /// The inverse of [`Self::encode`].
@@ -137,19 +138,27 @@ macro_rules! fields {
     (list [$($path:tt)+] $(($($item:ident),+))?) => { $($path)+ $(($($item),+))? };
     (list [$($path:tt)+] {
         $($($field:ident)&+ $(as $as:ident)? $(was $was:ident)? $(since $since:tt)?),+ $(,)?
+        $(; $($tag:literal => $new:ident needs $level:ident),+ $(,)?)?
     } { $($others:tt)* }) => {
-        $($path)+ { $($($field,)+)+ $($others)* }
+        $($path)+ { $($($field,)+)+ $($($new,)+)? $($others)* }
     };
     (write $writer:ident {
         $($($field:ident)&+ $(as $as:ident)? $(was $was:ident)? $(since $since:tt)?),+ $(,)?
+        $(; $($tag:literal => $new:ident needs $level:ident),+ $(,)?)?
     }) => {
         $(field!(write $writer [$($field),+] $(as $as)? $(was $was)? $(since $since)?);)+
+        $(const { assert!($crate::codec::is_ascending(&[0, $($tag),+]), "tags must ascend from 1") };
+        $($writer.tagged(($tag, stringify!($new), tidelog_types::FeatureLevel::$level), $new);)+)?
+        $writer.end_tagged();
     };
     (read $reader:ident {
         $($($field:ident)&+ $(as $as:ident)? $(was $was:ident)? $(since $since:tt)?),+ $(,)?
+        $(; $($tag:literal => $new:ident needs $level:ident),+ $(,)?)?
     }) => {
         $(let ($($field),+) =
             field!(read $reader [$($field),+] $(as $as)? $(was $was)? $(since $since)?);)+
+        $($(let $new = $reader.read_tagged($tag)?;)+)?
+        $reader.end_tagged()?;
     };
 }
 

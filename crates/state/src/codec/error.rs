@@ -20,6 +20,13 @@ pub enum DecodeError {
         /// The kind of value being decoded, such as "metadata snapshot".
         what: &'static str,
     },
+    /// A newer version of Tidelog wrote a field that this build does not know.
+    UnknownField {
+        /// The kind of value being decoded, such as "metadata snapshot".
+        what: &'static str,
+        /// The field's tag.
+        tag: u8,
+    },
 }
 
 impl fmt::Display for DecodeError {
@@ -29,9 +36,13 @@ impl fmt::Display for DecodeError {
                 write!(
                     f,
                     "{what} has format version {version}, but this build reads only up to {known}: \
- upgrade Tidelog"
+                     upgrade Tidelog"
                 )
             }
+            Self::UnknownField { what, tag } => write!(
+                f,
+                "{what} has a field with the tag {tag}, which this build does not know: upgrade Tidelog"
+            ),
             Self::Malformed { what } => write!(f, "malformed {what}"),
         }
     }

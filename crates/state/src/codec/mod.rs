@@ -10,9 +10,24 @@
 //! option       0, or 1 | value
 //! list         count u32 | items
 //! set, map     a list in strictly ascending order, so that it has only one encoding
-//! struct       the fields in the declared order
-//! enum         tag u8 | the variant's fields
+//! struct       the fields in the declared order | tagged fields
+//! enum         tag u8 | the variant's fields, and its tagged fields if they have names
+//!
+//! tagged fields  (tag u8 | value) for each that is not at its default, by tag | 0
 //! ```
+//!
+//! # Legacy and tagged versions
+//!
+//! The versions below [`TAGGED`] are *legacy* versions. They have no tagged fields, and no room for
+//! another field. Each format numbers them on its own, and the `legacy` modules hold what is
+//! irregular about them. They are frozen.
+//!
+//! Every new field is a tagged field, as in KIP-482. Unlike there, an unknown tag is an error, because
+//! a replica that skipped state would diverge. So a tagged field has no size.
+//!
+//! A value has the version `TAGGED` if and only if one of its tagged fields is set. The feature level
+//! that guards a field therefore also keeps the new version away from older builds, and a state machine
+//! need not know the cluster's level.
 
 #[macro_use]
 mod declaration;
@@ -21,12 +36,15 @@ mod reader;
 mod values;
 mod writer;
 
+use tidelog_types::FeatureLevel;
+
 pub use self::error::DecodeError;
 pub(crate) use self::reader::Reader;
 pub(crate) use self::values::{ByKey, Keyed, Timeout};
 pub(crate) use self::writer::Writer;
 
-/// A version above those of all released formats. It stores each field with its own struct.
+/// The version of every format that has tagged fields. It is the feature level that introduced them,
+/// which is above all legacy versions.
 pub(crate) const TAGGED: u8 = 26;
 
 /// A type that is part of a command, a reply or a snapshot.
@@ -35,20 +53,53 @@ pub(crate) trait Stored: Sized {
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// Encodes what `write` writes, in the format version `version`.
-pub(crate) fn encode(version: u8, write: impl Fn(&mut Writer)) -> Vec<u8> {
-    let mut writer = Writer::new(version);
-    write(&mut writer);
+/// The highest feature level that the tagged fields of `value` need, and the name of such a field.
+/// `None` if a legacy version can hold the value.
+pub(crate) fn needed_level(value: &impl Stored) -> Option<(FeatureLevel, &'static str)> {
+    Writer::dry_run().write(value).needed_level()
+}
+
+/// Encodes `value` in the version `legacy`, unless it has a tagged field.
+pub(crate) fn encode(legacy: u8, value: &impl Stored) -> Vec<u8> {
+    let mut writer = Writer::new(needed_level(value).map_or(legacy, |_| TAGGED));
+    writer.write(value);
     writer.finish()
 }
 
-/// Decodes a value that takes all of `bytes`. The arguments are those of [`Reader::new`].
+/// Decodes a value that takes all of `bytes`. The arguments are those of [`Reader::legacy`].
 pub(crate) fn decode<T: Stored>(
     what: &'static str,
-    known: u8,
+    legacy: u8,
     bytes: &[u8],
 ) -> Result<T, DecodeError> {
-    Reader::new(what, known, bytes)?.read_all(T::read)
+    match bytes {
+        [TAGGED, rest @ ..] => Reader::tagged(what, rest)
+            .read_all(|reader| reader.read_if(|value: &mut T| needed_level(value).is_some())),
+        _ => Reader::legacy(what, legacy, bytes)?.read_all(T::read),
+    }
+}
+
+#[cfg_attr(not(test), allow(dead_code, reason = "not every release has a tagged field"))]
+pub(crate) const fn is_ascending(tags: &[u8]) -> bool {
+    match tags {
+        [first, second, ..] => *first < *second && is_ascending(tags.split_at(1).1),
+        _ => true,
+    }
+}
+
+/// Lets tests check the tagged layout of a type before it has a tagged field.
+#[doc(hidden)]
+pub trait TaggedLayout: Sized {
+    /// Writes the value in the tagged layout, and reads it back.
+    fn through_tagged_layout(&self) -> Result<Self, DecodeError>;
+}
+
+impl<T: Stored> TaggedLayout for T {
+    fn through_tagged_layout(&self) -> Result<Self, DecodeError> {
+        let mut writer = Writer::new(TAGGED);
+        writer.write(self);
+        Reader::tagged("value", &writer.finish()[1..]).read_all(T::read)
+    }
 }
 
 #[cfg(test)]

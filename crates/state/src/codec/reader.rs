@@ -11,18 +11,27 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads the version byte and checks that it is in `1..=known`. `what` is the name that error
+    /// Reads the version byte and checks that it is in `1..=last`. `what` is the name that error
     /// messages use for the data being decoded, such as "metadata snapshot".
-    pub(crate) fn new(what: &'static str, known: u8, bytes: &'a [u8]) -> Result<Self, DecodeError> {
-        match bytes.split_first() {
-            Some((&version, rest)) if (1..=known).contains(&version) => {
+    pub(crate) fn legacy(
+        what: &'static str,
+        last: u8,
+        bytes: &'a [u8],
+    ) -> Result<Self, DecodeError> {
+        match *bytes {
+            [version, ref rest @ ..] if (1..=last).contains(&version) => {
                 Ok(Self { what, version, rest })
             }
-            Some((&version, _)) if version > known => {
-                Err(DecodeError::NewerFormat { what, version, known })
+            [version, ..] if version > TAGGED => {
+                Err(DecodeError::NewerFormat { what, version, known: TAGGED })
             }
             _ => Err(DecodeError::Malformed { what }),
         }
+    }
+
+    /// Reads the bytes after the version [`TAGGED`].
+    pub(super) const fn tagged(what: &'static str, rest: &'a [u8]) -> Self {
+        Self { what, version: TAGGED, rest }
     }
 
     pub(crate) const fn version(&self) -> u8 {
@@ -58,6 +67,26 @@ impl<'a> Reader<'a> {
     /// Skips the next byte if it is `tag`, and returns whether it did.
     pub(crate) fn skip_tag(&mut self, tag: u8) -> bool {
         self.rest.strip_prefix(&[tag]).map(|rest| self.rest = rest).is_some()
+    }
+
+    /// Reads a tagged field. It must not be stored at its default, which has only one encoding.
+    #[cfg_attr(not(test), allow(dead_code, reason = "not every release has a tagged field"))]
+    pub(crate) fn read_tagged<T: Stored + Default + PartialEq>(
+        &mut self,
+        tag: u8,
+    ) -> Result<T, DecodeError> {
+        if self.is_legacy() || !self.skip_tag(tag) {
+            return Ok(T::default());
+        }
+        self.read_if(|value| *value != T::default())
+    }
+
+    /// Reads the end of a struct's tagged fields.
+    pub(crate) fn end_tagged(&mut self) -> Result<(), DecodeError> {
+        if self.is_legacy() || self.skip_tag(0) {
+            return Ok(());
+        }
+        Err(DecodeError::UnknownField { what: self.what, tag: self.read()? })
     }
 
     pub(crate) fn blob(&mut self) -> Result<&'a [u8], DecodeError> {

@@ -1,5 +1,7 @@
 //! Encodes values into a buffer.
 
+use tidelog_types::FeatureLevel;
+
 use super::{Stored, TAGGED};
 
 /// An encoding in progress.
@@ -7,12 +9,23 @@ use super::{Stored, TAGGED};
 pub(crate) struct Writer {
     version: u8,
     bytes: Vec<u8>,
+    is_dry_run: bool,
+    needed_level: Option<(FeatureLevel, &'static str)>,
 }
 
 impl Writer {
     /// Starts an encoding with the given format version.
     pub(crate) fn new(version: u8) -> Self {
-        Self { version, bytes: vec![version] }
+        Self { version, bytes: vec![version], is_dry_run: false, needed_level: None }
+    }
+
+    /// A writer that stores nothing, and only finds the [`Writer::needed_level`].
+    pub(super) const fn dry_run() -> Self {
+        Self { version: TAGGED, bytes: Vec::new(), is_dry_run: true, needed_level: None }
+    }
+
+    pub(super) const fn needed_level(&self) -> Option<(FeatureLevel, &'static str)> {
+        self.needed_level
     }
 
     pub(crate) const fn version(&self) -> u8 {
@@ -34,6 +47,31 @@ impl Writer {
 
     pub(crate) fn tag(&mut self, tag: u8) -> &mut Self {
         self.write(&tag)
+    }
+
+    /// Notes that the field `name` has a value that needs `level`, and so the tagged version.
+    pub(crate) fn need(&mut self, level: FeatureLevel, name: &'static str) {
+        assert!(!self.is_legacy(), "a legacy version would lose {name}");
+        self.needed_level = self.needed_level.max(Some((level, name)));
+    }
+
+    /// Writes a tagged field, unless it is at its default.
+    #[cfg_attr(not(test), allow(dead_code, reason = "not every release has a tagged field"))]
+    pub(crate) fn tagged<T: Stored + Default + PartialEq>(
+        &mut self,
+        (tag, name, level): (u8, &'static str, FeatureLevel),
+        value: &T,
+    ) {
+        if *value != T::default() {
+            self.need(level, name);
+            self.tag(tag).write(value);
+        }
+    }
+
+    pub(crate) fn end_tagged(&mut self) {
+        if !self.is_legacy() {
+            self.tag(0);
+        }
     }
 
     pub(crate) fn blob(&mut self, value: &[u8]) {
@@ -67,6 +105,8 @@ impl Writer {
     }
 
     pub(super) fn raw(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
+        if !self.is_dry_run {
+            self.bytes.extend_from_slice(bytes);
+        }
     }
 }

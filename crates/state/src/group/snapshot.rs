@@ -10,10 +10,10 @@ use super::{
     Committed, GROUPS_MAX, Group, Machine, Member, OFFSET_METADATA_BYTES_MAX, Ownership, Partition,
     REPLACED_MAX,
 };
-use crate::codec::{self, DecodeError, Reader, Stored, Timeout, Writer};
+use crate::codec::{self, DecodeError, Reader, Stored, TAGGED, Timeout, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 4;
+pub const VERSION: u8 = TAGGED;
 
 stored! {
     struct Machine { applied, retired_epoch, groups, transactions since 3, ended since 3 }
@@ -34,7 +34,7 @@ stored! {
 }
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    codec::encode(legacy_version(machine), |writer| machine.write(writer))
+    codec::encode(legacy_version(machine), machine)
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {

@@ -6,6 +6,7 @@ use super::{
     Broker, Change, Command, ConfigKey, ConfigSpec, Machine, Outcome, Rejection, Reply,
     TieringChange,
 };
+use crate::codec;
 
 impl Machine {
     /// The cluster's feature level.
@@ -39,6 +40,9 @@ impl Machine {
     /// # Errors
     /// See [`Machine::require`].
     pub fn permits(&self, command: &Command) -> Result<(), Rejection> {
+        if let Some((level, field)) = codec::needed_level(command) {
+            self.require(level, field)?;
+        }
         match command {
             Command::JoinBroker { .. } => {
                 self.require(FeatureLevel::IDS, "joining without a broker_id")

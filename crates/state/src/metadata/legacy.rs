@@ -56,7 +56,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
-    let reader = Reader::new("metadata snapshot", VERSION, bytes)?;
+    let reader = Reader::legacy("metadata snapshot", VERSION, bytes)?;
     if reader.version() <= INNER_VERSION {
         return decode_inner(bytes);
     }
@@ -80,7 +80,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
 }
 
 fn decode_inner(bytes: &[u8]) -> Result<Machine, DecodeError> {
-    Reader::new("metadata snapshot", INNER_VERSION, bytes)?.read_all(|reader| {
+    Reader::legacy("metadata snapshot", INNER_VERSION, bytes)?.read_all(|reader| {
         let mut machine: Machine = reader.read()?;
         if reader.version() >= 10 {
             Arc::make_mut(&mut machine.queues).read_permissions(reader)?;
@@ -147,21 +147,6 @@ impl RaisedLevel {
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<FeatureLevel, DecodeError> {
         reader.read_if(|level| *level != FeatureLevel::FIRST)
-    }
-}
-
-/// The feature level of a snapshot.
-pub(super) struct RaisedLevelSince4;
-
-impl RaisedLevelSince4 {
-    pub(super) fn write(writer: &mut Writer, level: &FeatureLevel) {
-        if writer.version() >= 4 {
-            writer.write(level);
-        }
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<FeatureLevel, DecodeError> {
-        if reader.version() >= 4 { RaisedLevel::read(reader) } else { Ok(FeatureLevel::FIRST) }
     }
 }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use tidelog_types::{ErrorCode, FeatureLevel, Incarnation, NodeId, ProducerId, TopicId};
 
 use super::ClusterId;
-use crate::codec::{self, DecodeError, Reader};
+use crate::codec::{self, DecodeError, Reader, Stored, Writer};
 
 /// The tag of a rejection. No outcome has it.
 const REJECTED: u8 = 0;
@@ -122,12 +122,7 @@ pub type Reply = Result<Outcome, Rejection>;
 /// Encodes a reply for sending to another broker.
 #[must_use]
 pub fn encode_reply(reply: &Reply) -> Vec<u8> {
-    codec::encode(1, |writer| {
-        match reply {
-            Ok(outcome) => writer.write(outcome),
-            Err(rejection) => writer.tag(REJECTED).write(rejection),
-        };
-    })
+    codec::encode(1, reply)
 }
 
 /// The inverse of [`encode_reply`]. A code that this build does not know becomes
@@ -136,9 +131,20 @@ pub fn encode_reply(reply: &Reply) -> Vec<u8> {
 /// # Errors
 /// If the bytes are malformed or have a newer format version.
 pub fn decode_reply(bytes: &[u8]) -> Result<Reply, DecodeError> {
-    Reader::new("metadata reply", 1, bytes)?.read_all(|reader| {
+    codec::decode("metadata reply", 1, bytes)
+}
+
+impl Stored for Reply {
+    fn write(&self, writer: &mut Writer) {
+        match self {
+            Ok(outcome) => writer.write(outcome),
+            Err(rejection) => writer.tag(REJECTED).write(rejection),
+        };
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         if reader.skip_tag(REJECTED) { reader.read().map(Err) } else { reader.read().map(Ok) }
-    })
+    }
 }
 
 stored! {

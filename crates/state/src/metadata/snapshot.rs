@@ -1,9 +1,9 @@
 //! The snapshot format of the metadata.
 
-use tidelog_types::{BrokerId, TopicId};
+use tidelog_types::{BrokerId, FeatureLevel, TopicId};
 
 use super::config_overrides::Catalog;
-use super::legacy::{self, OptionalQueues, RaisedLevelSince4};
+use super::legacy::{self, OptionalQueues, RaisedLevel};
 use super::software::SoftwareAsAddress;
 use super::{
     Address, Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition,
@@ -12,11 +12,11 @@ use super::{
 use crate::codec::{self, ByKey, DecodeError, Keyed, Reader, Stored, TAGGED, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = legacy::VERSION;
+pub const VERSION: u8 = TAGGED;
 
 stored! {
     struct Machine {
-        applied, cluster, feature_level was RaisedLevelSince4, producer_id_next, configs,
+        applied, cluster, feature_level as Level, producer_id_next, configs,
         brokers as ByKey, removed since 3, removal_times since 6, topics, security since 7,
         queues was OptionalQueues, schemas since 9, mirrors since TAGGED, ledgers since TAGGED,
         tiering since TAGGED,
@@ -39,11 +39,39 @@ stored! {
 }
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    legacy::encode(machine)
+    match codec::needed_level(machine) {
+        Some(_) => codec::encode(TAGGED, machine),
+        None => legacy::encode(machine),
+    }
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
-    legacy::decode(bytes)
+    match bytes {
+        [TAGGED, ..] => codec::decode("metadata snapshot", legacy::VERSION, bytes),
+        _ => legacy::decode(bytes),
+    }
+}
+
+/// The cluster's feature level. From `tagged-fields` on, every snapshot has the tagged version.
+struct Level;
+
+impl Level {
+    fn write(writer: &mut Writer, level: &FeatureLevel) {
+        if *level >= FeatureLevel::TAGGED_FIELDS {
+            writer.need(*level, "feature_level");
+        }
+        if writer.version() >= 4 {
+            writer.write(level);
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<FeatureLevel, DecodeError> {
+        match reader.version() {
+            ..4 => Ok(FeatureLevel::FIRST),
+            TAGGED => reader.read(),
+            _ => RaisedLevel::read(reader),
+        }
+    }
 }
 
 /// Returns whether the names of the live topics are unique.
@@ -57,7 +85,7 @@ impl Topic {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let version = if self.configs.needs_kafka_catalog() { 5 } else { 3 };
-        codec::encode(version, |writer| self.write(writer))
+        codec::encode(version, self)
     }
 
     /// The inverse of [`Topic::encode`].
@@ -73,7 +101,7 @@ impl Broker {
     /// Encodes one broker in the snapshot format.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(3, |writer| self.write(writer))
+        codec::encode(3, self)
     }
 
     /// The inverse of [`Broker::encode`].

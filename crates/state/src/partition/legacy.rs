@@ -46,7 +46,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
-    let reader = Reader::new("partition snapshot", VERSION, bytes)?;
+    let reader = Reader::legacy("partition snapshot", VERSION, bytes)?;
     if reader.version() <= INNER_VERSION {
         return decode_inner(bytes);
     }
@@ -61,7 +61,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
 }
 
 fn decode_inner(bytes: &[u8]) -> Result<Machine, DecodeError> {
-    Reader::new("partition snapshot", INNER_VERSION, bytes)?.read_all(|reader| {
+    Reader::legacy("partition snapshot", INNER_VERSION, bytes)?.read_all(|reader| {
         let mut machine: Machine = reader.read()?;
         if reader.version() >= 5 {
             Arc::make_mut(&mut machine.queues).read_histories(reader)?;

@@ -7,10 +7,10 @@ use tidelog_types::{ProducerId, canary};
 use super::epochs::Epochs;
 use super::producers::{BATCHES_REMEMBERED, BatchMetadata, Limits, Producer, ProducerTable};
 use super::{Compaction, Machine, Mature, PRODUCERS_MAX, legacy};
-use crate::codec::{DecodeError, Reader, TAGGED, Writer};
+use crate::codec::{self, DecodeError, Reader, TAGGED, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = legacy::VERSION;
+pub const VERSION: u8 = TAGGED;
 
 stored! {
     struct Machine {
@@ -32,11 +32,17 @@ stored! {
 }
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    legacy::encode(machine)
+    match codec::needed_level(machine) {
+        Some(_) => codec::encode(TAGGED, machine),
+        None => legacy::encode(machine),
+    }
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
-    legacy::decode(bytes)
+    match bytes {
+        [TAGGED, ..] => codec::decode("partition snapshot", legacy::VERSION, bytes),
+        _ => legacy::decode(bytes),
+    }
 }
 
 /// `limits | list of (term, first offset) | map of (producer id, producer)`.

@@ -143,7 +143,7 @@ impl ModeCommand {
     /// Whether `bytes` are such a command, and not another command of a partition.
     #[must_use]
     pub fn is_encoded_in(bytes: &[u8]) -> bool {
-        matches!(bytes, [1, SET | CHECKPOINT, ..])
+        matches!(bytes, [_, SET | CHECKPOINT, ..])
     }
 }
 

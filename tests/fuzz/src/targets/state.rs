@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;
 
-use tidelog_state::{DecodeError, group, metadata, partition, queue, transaction};
+use tidelog_state::{DecodeError, TaggedLayout, group, metadata, partition, queue, transaction};
 
 use super::{variant, verdict};
 use crate::engine::Target;
@@ -113,8 +113,8 @@ pub(super) const MODE_COMMAND: Target = target!(
     partition::ModeCommand::encode
 );
 
-/// Decodes `input` and checks that the value survives a round trip.
-pub(super) fn round<T: PartialEq + Debug>(
+/// Decodes `input` and checks that the value survives a round trip, also in the tagged layout.
+pub(super) fn round<T: TaggedLayout + PartialEq + Debug>(
     input: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
     encode: impl Fn(&T) -> Vec<u8>,
@@ -122,6 +122,7 @@ pub(super) fn round<T: PartialEq + Debug>(
     verdict(decode(input), |value| {
         let again = decode(&encode(&value)).expect("what was encoded is decoded");
         assert_eq!(again, value);
+        assert_eq!(value.through_tagged_layout(), Ok(again));
         variant(&value)
     })
 }
