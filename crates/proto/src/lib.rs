@@ -20,6 +20,9 @@
 //! `client` and `server` enable the stubs of the public services, and `reflection` their
 //! descriptors. The protocol between brokers is behind `raft`, so that clients don't link it.
 //!
+//! A release may add RPCs to a service. Each method of a server's trait has a default body that
+//! returns `UNIMPLEMENTED`, so your implementation keeps compiling.
+//!
 //! # Regenerating the code
 //!
 //! The generated code is committed, so that building needs no protobuf compiler. A test fails if it
@@ -32,6 +35,8 @@
 mod error;
 pub mod framing;
 mod position;
+#[doc(hidden)]
+pub mod rpc;
 mod security;
 mod status;
 mod transaction;

@@ -153,32 +153,4 @@ impl RaftService for Follower {
         let message = |response| Ok(ExchangeResponse { responses: vec![response] });
         Ok(Response::new(Box::pin(outgoing.map(message))))
     }
-
-    async fn introduce(
-        &self,
-        _: Request<v1::IntroduceRequest>,
-    ) -> Result<Response<v1::IntroduceResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn install_snapshot(
-        &self,
-        _: Request<Streaming<v1::InstallSnapshotRequest>>,
-    ) -> Result<Response<v1::InstallSnapshotResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn read_log(
-        &self,
-        _: Request<v1::ReadLogRequest>,
-    ) -> Result<Response<Self::ReadLogStream>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
-
-    async fn survey(
-        &self,
-        _: Request<v1::SurveyRequest>,
-    ) -> Result<Response<v1::SurveyResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
-    }
 }

@@ -1,9 +1,14 @@
 //! Sends a request to another broker, once. `route` decides whether a retry is safe.
+//!
+//! `Produce` is a streaming method, but it is forwarded as a unary call too. On the wire, a stream with
+//! one request and one response looks the same.
 
+use std::any::Any;
 use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+pub(crate) use tidelog_proto::rpc::Rpc;
 use tidelog_proto::unary::{AnyCodec, AnyMessage};
 use tidelog_proto::v1::{self, Error};
 use tidelog_types::{BrokerId, ErrorCode};
@@ -16,88 +21,20 @@ use super::connections::Peers;
 use crate::endpoint::Endpoint;
 use crate::limits::MESSAGE_BYTES_MAX;
 
-/// A request that one broker can send to another.
-pub(crate) trait Rpc: Message {
-    type Response: Message + Default;
-
-    /// The gRPC method.
-    const PATH: &'static str;
-
-    /// Whether the receiver may hold the request for a long time before it responds.
-    fn is_long_poll(&self) -> bool {
-        false
-    }
-}
-
-macro_rules! rpcs {
-    ($($request:ident -> $response:ident, $path:literal $(, |$it:pat_param| $long:expr)?;)*) => {$(
-        impl Rpc for v1::$request {
-            type Response = v1::$response;
-            const PATH: &'static str = concat!("/tidelog.v1.", $path);
-            $(fn is_long_poll(&self) -> bool { let $it = self; $long })?
-        }
-    )*};
-}
-
-rpcs! {
-    // `Produce` is a streaming method, but it can be forwarded as a unary call. On the wire, a
-    // stream with one request and one response looks the same.
-    ProduceRequest -> ProduceResponse, "LogService/Produce";
-    ProduceRecordsRequest -> ProduceRecordsResponse, "LogService/ProduceRecords";
-    FetchRecordsRequest -> FetchRecordsResponse, "LogService/FetchRecords", |it| it.max_wait_ms > 0;
-    ListOffsetsRequest -> ListOffsetsResponse, "LogService/ListOffsets";
-    KeyAppendRequest -> KeyAppendResponse, "KeyService/Append";
-    KeyGetRequest -> KeyGetResponse, "KeyService/Get";
-    KeyHistoryRequest -> KeyHistoryResponse, "KeyService/History";
-    KeyScanRequest -> KeyScanResponse, "KeyService/Scan";
-    HeartbeatRequest -> HeartbeatResponse, "GroupService/Heartbeat", |it| it.max_wait_ms > 0;
-    LeaveGroupRequest -> LeaveGroupResponse, "GroupService/LeaveGroup";
-    CommitOffsetsRequest -> CommitOffsetsResponse, "GroupService/CommitOffsets";
-    FetchOffsetsRequest -> FetchOffsetsResponse, "GroupService/FetchOffsets";
-    DeleteOffsetsRequest -> DeleteOffsetsResponse, "GroupService/DeleteOffsets";
-    SeekGroupRequest -> SeekGroupResponse, "GroupService/SeekGroup";
-    ListGroupsRequest -> ListGroupsResponse, "GroupService/ListGroups";
-    DescribeGroupRequest -> DescribeGroupResponse, "GroupService/DescribeGroup";
-    DeleteGroupRequest -> DeleteGroupResponse, "GroupService/DeleteGroup";
-    InitTransactionsRequest -> InitTransactionsResponse, "TransactionService/InitTransactions";
-    CommitTransactionOffsetsRequest -> CommitTransactionOffsetsResponse, "TransactionService/CommitTransactionOffsets";
-    EndTransactionRequest -> EndTransactionResponse, "TransactionService/EndTransaction";
-    DescribeTransactionRequest -> DescribeTransactionResponse, "TransactionService/DescribeTransaction";
-    ListTransactionsRequest -> ListTransactionsResponse, "TransactionService/ListTransactions";
-    AbortTransactionRequest -> AbortTransactionResponse, "TransactionService/AbortTransaction";
-    ListOpenTransactionsRequest -> ListOpenTransactionsResponse, "TransactionService/ListOpenTransactions";
-    AbortOrphanedTransactionRequest -> AbortOrphanedTransactionResponse, "TransactionService/AbortOrphanedTransaction";
-    EnlistRequest -> EnlistResponse, "TransactionPeerService/Enlist";
-    WriteMarkersRequest -> WriteMarkersResponse, "TransactionPeerService/WriteMarkers";
-    DispatchRequest -> DispatchResponse, "QueuePeerService/Dispatch",
-        |it| matches!(it.operation, Some(v1::dispatch_request::Operation::Lease(_)));
-    ReportActivityRequest -> ReportActivityResponse, "ActivityPeerService/ReportActivity";
-    ReportAvailabilityRequest -> ReportAvailabilityResponse, "HealthPeerService/ReportAvailability";
-    ClusterHealthRequest -> ClusterHealthResponse, "AdminService/ClusterHealth";
-    DescribeReplicasRequest -> DescribeReplicasResponse, "AdminService/DescribeReplicas";
-    DescribePartitionRaftRequest -> DescribePartitionRaftResponse, "AdminService/DescribePartitionRaft";
-    TransferLeaderRequest -> TransferLeaderResponse, "AdminService/TransferLeader";
-    TrimPartitionsRequest -> TrimPartitionsResponse, "AdminService/TrimPartitions";
-    CanStopRequest -> CanStopResponse, "AdminService/CanStop", |_| true;
-    CommandRequest -> CommandResponse, "ControllerService/Command";
-    RequestReplacementRequest -> RequestReplacementResponse, "ReplacementPeerService/RequestReplacement";
-    ApproveReplacementRequest -> ApproveReplacementResponse, "ReplacementPeerService/ApproveReplacement";
-    AwaitMetadataRequest -> AwaitMetadataResponse, "PropagationService/AwaitMetadata";
-    ReportMirrorRequest -> ReportMirrorResponse, "MirrorPeerService/ReportMirror";
-    CopyOffsetsRequest -> CopyOffsetsResponse, "MirrorPeerService/CopyOffsets";
-    PromoteMirrorRequest -> PromoteMirrorResponse, "MirrorService/PromoteMirror", |_| true;
-    VerifyMirrorRequest -> VerifyMirrorResponse, "MirrorService/VerifyMirror";
-    DescribeMirrorsRequest -> DescribeMirrorsResponse, "MirrorService/DescribeMirrors";
-    SetTopicModeRequest -> SetTopicModeResponse, "MirrorService/SetTopicMode";
-    ExportToMirrorRequest -> ExportToMirrorResponse, "MirrorService/ExportToMirror";
-    ReportRemoteRequest -> ReportRemoteResponse, "RemotePeerService/ReportRemote";
-    RestoreOffsetsRequest -> RestoreOffsetsResponse, "RemotePeerService/RestoreOffsets";
-    CheckRemoteRequest -> CheckRemoteResponse, "RemoteService/CheckRemote", |_| true;
-    FlushRemoteRequest -> FlushRemoteResponse, "RemoteService/FlushRemote", |_| true;
-    ListConnectionsRequest -> ListConnectionsResponse, "ConnectionService/ListConnections";
-    CloseConnectionRequest -> CloseConnectionResponse, "ConnectionService/CloseConnection";
-    DescribeConfigurationRequest -> DescribeConfigurationResponse, "AdminService/DescribeConfiguration";
-    ExportQueueRequest -> ExportQueueResponse, "QueueBackupService/ExportQueue";
+/// Whether the receiver may hold the request for a long time before it responds.
+fn is_long_poll(request: &dyn Any) -> bool {
+    let is_lease = |dispatch: &v1::DispatchRequest| {
+        matches!(dispatch.operation, Some(v1::dispatch_request::Operation::Lease(_)))
+    };
+    request.is::<v1::CanStopRequest>()
+        || request.is::<v1::PromoteMirrorRequest>()
+        || request.is::<v1::CheckRemoteRequest>()
+        || request.is::<v1::FlushRemoteRequest>()
+        || request
+            .downcast_ref::<v1::FetchRecordsRequest>()
+            .is_some_and(|fetch| fetch.max_wait_ms > 0)
+        || request.downcast_ref::<v1::HeartbeatRequest>().is_some_and(|beat| beat.max_wait_ms > 0)
+        || request.downcast_ref().is_some_and(is_lease)
 }
 
 /// Why a forwarded request has no response.
@@ -150,7 +87,7 @@ impl Peers {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, ForwardError> {
-        let channel = self.channel(address, broker, request.is_long_poll());
+        let channel = self.channel(address, broker, is_long_poll(request));
         let channel = channel.map_err(|err| ForwardError::NotSent(err.to_string()))?;
         let request = Request::from_parts(
             self.headers.clone(),

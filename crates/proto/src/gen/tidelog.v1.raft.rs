@@ -1466,7 +1466,10 @@ pub mod raft_service_server {
         ) -> std::result::Result<
             tonic::Response<super::IntroduceResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Server streaming response type for the Exchange method.
         type ExchangeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ExchangeResponse, tonic::Status>,
@@ -1479,7 +1482,10 @@ pub mod raft_service_server {
         async fn exchange(
             &self,
             request: tonic::Request<tonic::Streaming<super::ExchangeRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ExchangeStream>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::ExchangeStream>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// InstallSnapshot sends a checkpoint to a follower that is behind the leader's log start.
         async fn install_snapshot(
             &self,
@@ -1487,7 +1493,10 @@ pub mod raft_service_server {
         ) -> std::result::Result<
             tonic::Response<super::InstallSnapshotResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Server streaming response type for the ReadLog method.
         type ReadLogStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ReadLogResponse, tonic::Status>,
@@ -1498,13 +1507,19 @@ pub mod raft_service_server {
         async fn read_log(
             &self,
             request: tonic::Request<super::ReadLogRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ReadLogStream>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::ReadLogStream>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Survey prepares an unsafe recovery after a permanent loss of quorum. It reports the log
         /// positions of a broker's replicas, and can fence the lost brokers.
         async fn survey(
             &self,
             request: tonic::Request<super::SurveyRequest>,
-        ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// RaftService carries the traffic of all Raft groups from one broker to another.
     #[derive(Debug)]
@@ -1982,7 +1997,10 @@ pub mod controller_service_server {
         async fn command(
             &self,
             request: tonic::Request<super::CommandRequest>,
-        ) -> std::result::Result<tonic::Response<super::CommandResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::CommandResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// ControllerService sends commands to the controller, the leader of the metadata Raft group.
     #[derive(Debug)]
@@ -2276,7 +2294,10 @@ pub mod propagation_service_server {
         ) -> std::result::Result<
             tonic::Response<super::AwaitMetadataResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// PropagationService confirms that a metadata change has reached a broker.
     #[derive(Debug)]
@@ -2592,7 +2613,10 @@ pub mod transaction_peer_service_server {
         async fn enlist(
             &self,
             request: tonic::Request<super::EnlistRequest>,
-        ) -> std::result::Result<tonic::Response<super::EnlistResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::EnlistResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// WriteMarkers ends a transaction in participants that the receiver leads.
         async fn write_markers(
             &self,
@@ -2600,7 +2624,10 @@ pub mod transaction_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::WriteMarkersResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// TransactionPeerService connects a transaction's coordinator with its participants.
     #[derive(Debug)]
@@ -2942,7 +2969,10 @@ pub mod queue_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DispatchResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// QueuePeerService lets the broker that has a queue's client reach the leader of a partition.
     #[derive(Debug)]
@@ -3236,7 +3266,10 @@ pub mod health_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ReportAvailabilityResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// HealthPeerService lets the broker that answers a health check ask the other brokers.
     #[derive(Debug)]
@@ -3534,7 +3567,10 @@ pub mod activity_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ReportActivityResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// ActivityPeerService lets a broker with a console sample the other brokers.
     #[derive(Debug)]
@@ -3866,7 +3902,10 @@ pub mod replacement_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RequestReplacementResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ApproveReplacement carries out a ReplaceBroker call that another broker has authorized.
         async fn approve_replacement(
             &self,
@@ -3874,7 +3913,10 @@ pub mod replacement_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ApproveReplacementResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// ReplacementPeerService replaces a broker that has lost its disk.
     #[derive(Debug)]
@@ -4245,7 +4287,10 @@ pub mod mirror_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ReportMirrorResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CopyOffsets stores a source's offsets at the leader of a group's coordinator.
         async fn copy_offsets(
             &self,
@@ -4253,7 +4298,10 @@ pub mod mirror_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CopyOffsetsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// MirrorPeerService has the calls between brokers for mirrors and write modes.
     #[derive(Debug)]
@@ -4619,7 +4667,10 @@ pub mod remote_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ReportRemoteResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// RestoreOffsets stores a backup's offsets in a coordinator that the receiving broker leads.
         async fn restore_offsets(
             &self,
@@ -4627,7 +4678,10 @@ pub mod remote_peer_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RestoreOffsetsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// RemotePeerService has the calls between brokers for tiered storage.
     #[derive(Debug)]

@@ -2031,7 +2031,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CreateTopicsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CreatePartitions adds partitions to topics. Afterwards, a key may map to a different partition
         /// than before. The partition count can never be reduced.
         async fn create_partitions(
@@ -2040,7 +2043,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CreatePartitionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteTopics deletes topics and all their records. The names can be reused immediately, and the
         /// brokers delete the data in the background.
         async fn delete_topics(
@@ -2049,7 +2055,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteTopicsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// AlterConfigs changes topic configs. Configs that the request doesn't name keep their values.
         async fn alter_configs(
             &self,
@@ -2057,7 +2066,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::AlterConfigsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// TransferLeader transfers the leadership of partitions. Send it to each partition's leader:
         /// other brokers return NOT_LEADER_OR_FOLLOWER with a leader hint.
         async fn transfer_leader(
@@ -2066,7 +2078,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::TransferLeaderResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ClusterHealth reports the health of the cluster from this broker's point of view.
         async fn cluster_health(
             &self,
@@ -2074,7 +2089,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ClusterHealthResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribePartitionRaft returns the Raft state of partitions. The leader reports the progress of
         /// every replica, while a follower reports only its own state.
         async fn describe_partition_raft(
@@ -2083,7 +2101,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribePartitionRaftResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ScrubPartition verifies all data in this broker's replica of a partition, and repairs any
         /// corruption. It returns only after it has read the whole replica, which can take a long time.
         async fn scrub_partition(
@@ -2092,7 +2113,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ScrubPartitionResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// UnsafeRecover makes this broker the only voter of Raft groups that have permanently lost their
         /// quorum. Records that only the lost brokers held are lost, even if they were acknowledged. The
         /// lost brokers are fenced first and can never rejoin.
@@ -2102,7 +2126,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::UnsafeRecoverResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// TrimPartitions deletes the oldest records of partitions by advancing the log start offset, like
         /// Kafka's DeleteRecords. Send it to each partition's leader: other brokers return
         /// NOT_LEADER_OR_FOLLOWER with a leader hint.
@@ -2112,7 +2139,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::TrimPartitionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// MovePartitions reassigns partitions to brokers. Either all items are accepted or none is. The
         /// partition leaders move the replicas in the background, and remove an old replica only after the
         /// new ones have caught up. DescribeTopics shows the progress. A later request replaces a
@@ -2123,7 +2153,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::MovePartitionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// RebalancePartitions spreads replicas over the live brokers that are not draining. It evens out
         /// the replica counts (as far as racks allow), then the bytes, then the preferred leaders. It
         /// keeps the number of moves low, and carries them out like MovePartitions.
@@ -2133,7 +2166,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RebalancePartitionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DrainBroker moves all replicas off a broker, leaders first, and stops new replicas from being
         /// placed on it. The drain continues until it is cancelled. DescribeCluster shows the progress.
         async fn drain_broker(
@@ -2142,7 +2178,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DrainBrokerResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// RemoveBroker permanently removes a drained broker from the cluster. A broker that reuses the id
         /// later counts as a new broker and must start with an empty data directory.
         async fn remove_broker(
@@ -2151,7 +2190,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RemoveBrokerResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// FinalizeUpgrade raises the cluster's feature level. This cannot be undone: afterwards no broker
         /// can be downgraded to a version that doesn't support the level. Fails with FEATURE_UPDATE_FAILED
         /// if any broker doesn't support it yet.
@@ -2161,7 +2203,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::FinalizeUpgradeResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeReplicas lists the replicas on this broker, with their sizes.
         async fn describe_replicas(
             &self,
@@ -2169,13 +2214,19 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeReplicasResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CanStop checks whether a broker can be stopped safely, meaning that every partition keeps a
         /// quorum of in-sync replicas without it. It waits up to 2 s for replicas that are nearly in sync.
         async fn can_stop(
             &self,
             request: tonic::Request<super::CanStopRequest>,
-        ) -> std::result::Result<tonic::Response<super::CanStopResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::CanStopResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeConfiguration returns this broker's effective configuration.
         async fn describe_configuration(
             &self,
@@ -2183,7 +2234,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeConfigurationResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// SetLogLevel changes this broker's log filter until the broker restarts.
         async fn set_log_level(
             &self,
@@ -2191,7 +2245,10 @@ pub mod admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::SetLogLevelResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// AdminService manages topics, partitions and brokers. The controller handles topic changes.
     /// Another broker either forwards them or returns NOT_CONTROLLER with a leader hint.
@@ -3313,7 +3370,10 @@ pub mod broker_admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ReplaceBrokerResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// BrokerAdminService replaces brokers. It is separate from AdminService so that existing
     /// implementations of that service keep compiling.
@@ -3680,7 +3740,10 @@ pub mod topic_admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::SetReplicationFactorResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeTopicDefaults returns the value of every topic config for topics that don't set it. The
         /// response can lag a moment behind a change made through another broker.
         async fn describe_topic_defaults(
@@ -3689,7 +3752,10 @@ pub mod topic_admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeTopicDefaultsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// AlterTopicDefaults changes those values atomically, for existing and future topics. Errors:
         /// INVALID_CONFIG; UNSUPPORTED if a config needs a higher feature level.
         async fn alter_topic_defaults(
@@ -3698,7 +3764,10 @@ pub mod topic_admin_service_server {
         ) -> std::result::Result<
             tonic::Response<super::AlterTopicDefaultsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// TopicAdminService changes the replication factor of topics, and the configs that topics inherit.
     /// Any broker accepts its calls, and all of them are safe to retry.
@@ -4186,7 +4255,10 @@ pub mod cause_service_server {
         ) -> std::result::Result<
             tonic::Response<super::TraceEventResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// CauseService searches the topics that the caller may read. It needs no index.
     #[derive(Debug)]
@@ -4596,7 +4668,10 @@ pub mod connection_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListConnectionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CloseConnection closes a socket, as a network failure would. The client may connect again. It fails
         /// with RESOURCE_NOT_FOUND if the connection has ended.
         async fn close_connection(
@@ -4605,7 +4680,10 @@ pub mod connection_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CloseConnectionResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// ConnectionService lists and closes the connections of all brokers. Any broker accepts its calls.
     #[derive(Debug)]
@@ -5653,7 +5731,10 @@ pub mod log_service_server {
         async fn produce(
             &self,
             request: tonic::Request<tonic::Streaming<super::ProduceRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ProduceStream>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::ProduceStream>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Server streaming response type for the Fetch method.
         type FetchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::FetchResponse, tonic::Status>,
@@ -5677,7 +5758,10 @@ pub mod log_service_server {
         async fn fetch(
             &self,
             request: tonic::Request<tonic::Streaming<super::FetchRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::FetchStream>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::FetchStream>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListOffsets looks up offsets in many partitions at once. An item can fail with the errors of
         /// Fetch.
         async fn list_offsets(
@@ -5686,7 +5770,10 @@ pub mod log_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListOffsetsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// InitProducer allocates a producer id and epoch for idempotent writes. Any broker accepts it,
         /// and a retry is always safe. Besides the common errors, it can fail with retriable ones while
         /// the cluster has no controller.
@@ -5696,7 +5783,10 @@ pub mod log_service_server {
         ) -> std::result::Result<
             tonic::Response<super::InitProducerResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ProduceRecords appends structured records. Any broker accepts them, encodes them and forwards
         /// them to the leaders. Check every result: the call succeeds even if records fail with the errors
         /// of Produce.
@@ -5709,7 +5799,10 @@ pub mod log_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ProduceRecordsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// FetchRecords reads structured records from one partition. Any broker accepts it and forwards it
         /// to the leader.
         ///
@@ -5726,7 +5819,10 @@ pub mod log_service_server {
         ) -> std::result::Result<
             tonic::Response<super::FetchRecordsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// LogService writes and reads the records of partitions. Send Produce, Fetch and ListOffsets to the
     /// partition's leader: other brokers return NOT_LEADER_OR_FOLLOWER with a leader hint.
@@ -7223,7 +7319,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::HeartbeatResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// LeaveGroup ends a membership and frees its partitions at once, so commit first. Leaving twice, or
         /// leaving an unknown group, is not an error.
         async fn leave_group(
@@ -7232,7 +7331,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::LeaveGroupResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CommitOffsets stores offsets. A commit never lowers an offset. Each item succeeds or fails on its
         /// own, so check every CommitOffsetsResult even when the call succeeds.
         async fn commit_offsets(
@@ -7241,7 +7343,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CommitOffsetsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// FetchOffsets reads committed offsets, including every commit that completed before the call. An
         /// unknown group, topic or partition is not an error: it has no committed offset.
         async fn fetch_offsets(
@@ -7250,7 +7355,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::FetchOffsetsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListGroups lists all groups of the cluster, by id. It never returns a partial list: it fails with
         /// COORDINATOR_NOT_AVAILABLE while any coordinator has no leader.
         async fn list_groups(
@@ -7259,7 +7367,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListGroupsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeGroup returns a group's members and offsets.
         ///
         /// Errors: GROUP_ID_NOT_FOUND. A group exists only while it has members or committed offsets, and for
@@ -7270,7 +7381,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeGroupResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// SeekGroup resets committed offsets, forward or back, even while the group has members. Each
         /// partition is granted to its current owner again under a new epoch. That fences commits in
         /// flight and makes the owner resume at the new offset. Creates the group if it doesn't exist.
@@ -7284,7 +7398,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::SeekGroupResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteGroup deletes a group and its offsets.
         ///
         /// Errors: NON_EMPTY_GROUP while it has members. GROUP_ID_NOT_FOUND, which on a retry can mean that the
@@ -7295,7 +7412,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteGroupResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteOffsets deletes committed offsets. Check every DeleteOffsetsResult.
         ///
         /// Errors: GROUP_ID_NOT_FOUND, which on a retry can mean that the first attempt deleted the last offset.
@@ -7306,7 +7426,10 @@ pub mod group_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteOffsetsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Server streaming response type for the Subscribe method.
         type SubscribeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::SubscribeResponse, tonic::Status>,
@@ -7364,7 +7487,10 @@ pub mod group_service_server {
         async fn subscribe(
             &self,
             request: tonic::Request<tonic::Streaming<super::SubscribeRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::SubscribeStream>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::SubscribeStream>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// GroupService handles the membership, offsets and administration of consumer groups.
     ///
@@ -8542,12 +8668,18 @@ pub mod key_service_server {
         ) -> std::result::Result<
             tonic::Response<super::KeyAppendResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Get returns the latest record of a key.
         async fn get(
             &self,
             request: tonic::Request<super::KeyGetRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeyGetResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::KeyGetResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// History returns one page of a key's records.
         async fn history(
             &self,
@@ -8555,12 +8687,18 @@ pub mod key_service_server {
         ) -> std::result::Result<
             tonic::Response<super::KeyHistoryResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Scan returns one page of the latest values of the keys with a prefix, sorted by key.
         async fn scan(
             &self,
             request: tonic::Request<super::KeyScanRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeyScanResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::KeyScanResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::KeyWatchResponse, tonic::Status>,
@@ -8571,7 +8709,10 @@ pub mod key_service_server {
         async fn watch(
             &self,
             request: tonic::Request<super::KeyWatchRequest>,
-        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// WaitForGroup returns once a consumer group has committed the writes of a token. It fails with
         /// REQUEST_TIMED_OUT otherwise. Use it before you read a view that the group keeps elsewhere.
         async fn wait_for_group(
@@ -8580,7 +8721,10 @@ pub mod key_service_server {
         ) -> std::result::Result<
             tonic::Response<super::WaitForGroupResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// KeyService appends and reads by key. Any broker accepts its calls, and hides a failover for up to
     /// the call's timeout. The cluster must be at feature level 13.
@@ -9383,7 +9527,10 @@ pub mod metadata_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeClusterResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeTopics describes topics with their partitions and leaders.
         async fn describe_topics(
             &self,
@@ -9391,7 +9538,10 @@ pub mod metadata_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeTopicsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListTopics lists the topics, sorted by name.
         async fn list_topics(
             &self,
@@ -9399,7 +9549,10 @@ pub mod metadata_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListTopicsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// MetadataService describes the cluster.
     #[derive(Debug)]
@@ -10631,7 +10784,10 @@ pub mod queue_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CreateQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListQueues lists one page of the queues that the caller may describe.
         async fn list_queues(
             &self,
@@ -10639,7 +10795,10 @@ pub mod queue_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListQueuesResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeQueue returns a queue's settings, and its counts in each partition.
         async fn describe_queue(
             &self,
@@ -10647,7 +10806,10 @@ pub mod queue_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other queue, it is
         /// deleted too, with all its records.
         async fn delete_queue(
@@ -10656,7 +10818,10 @@ pub mod queue_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// PurgeQueue finishes all ready and delayed records. They stay in the topic.
         async fn purge_queue(
             &self,
@@ -10664,7 +10829,10 @@ pub mod queue_service_server {
         ) -> std::result::Result<
             tonic::Response<super::PurgeQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// SeekQueue makes exactly the records from a position on unfinished, and ends all leases.
         async fn seek_queue(
             &self,
@@ -10672,7 +10840,10 @@ pub mod queue_service_server {
         ) -> std::result::Result<
             tonic::Response<super::SeekQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// RedriveQueue moves records from a queue's dead-letter queue back to it. Call it until it moves
         /// none.
         async fn redrive_queue(
@@ -10681,23 +10852,35 @@ pub mod queue_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RedriveQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Send writes records to a queue. A retry can write them twice, unless they have the header
         /// tidelog-id and the queue has a deduplication window.
         async fn send(
             &self,
             request: tonic::Request<super::SendRequest>,
-        ) -> std::result::Result<tonic::Response<super::SendResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::SendResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Receive leases records. The caller must settle or renew each one before its lease ends.
         async fn receive(
             &self,
             request: tonic::Request<super::ReceiveRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReceiveResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::ReceiveResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Settle acks, retries, releases, rejects or renews leased records. A retry is safe.
         async fn settle(
             &self,
             request: tonic::Request<super::SettleRequest>,
-        ) -> std::result::Result<tonic::Response<super::SettleResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::SettleResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// Server streaming response type for the Work method.
         type WorkStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::WorkResponse, tonic::Status>,
@@ -10709,7 +10892,10 @@ pub mod queue_service_server {
         async fn work(
             &self,
             request: tonic::Request<tonic::Streaming<super::WorkRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// QueueService manages queues, and sends and receives their records. Any broker accepts its calls, and
     /// hides a failover of the queue's partitions. The cluster must be at feature level 12.
@@ -11483,7 +11669,10 @@ pub mod queue_backup_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ExportQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ImportQueue creates a queue unless it exists, replaces its progress in one partition, and adds the
         /// exchanges and bindings that lead to it. A retry is safe until a worker has started.
         async fn import_queue(
@@ -11492,7 +11681,10 @@ pub mod queue_backup_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ImportQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// QueueBackupService copies a queue's definition and progress out of a cluster, and into one. `tidelog  topic export` and `import` use it. It has the errors of QueueService.
     #[derive(Debug)]
@@ -12505,7 +12697,10 @@ pub mod mirror_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CreateMirrorResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeMirrors returns the progress of mirrors. It needs Describe on the cluster, and leaves out
         /// the topics that the caller may not describe.
         async fn describe_mirrors(
@@ -12514,7 +12709,10 @@ pub mod mirror_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeMirrorsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ChangeMirror pauses, resumes or deletes a mirror, or records consent.
         async fn change_mirror(
             &self,
@@ -12522,7 +12720,10 @@ pub mod mirror_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ChangeMirrorResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// VerifyMirror compares the next records of one partition with the source's.
         async fn verify_mirror(
             &self,
@@ -12530,7 +12731,10 @@ pub mod mirror_service_server {
         ) -> std::result::Result<
             tonic::Response<super::VerifyMirrorResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// PromoteMirror makes topics writable. Repeat it until `waiting_for` is empty.
         async fn promote_mirror(
             &self,
@@ -12538,7 +12742,10 @@ pub mod mirror_service_server {
         ) -> std::result::Result<
             tonic::Response<super::PromoteMirrorResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// RejoinMirror turns topics into mirrors of their promoted copies. Repeat it until `waiting_for` is
         /// empty.
         async fn rejoin_mirror(
@@ -12547,7 +12754,10 @@ pub mod mirror_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RejoinMirrorResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// SetTopicMode makes topics read-only or writable. It needs Alter on the topics. Repeat it until
         /// `waiting_for` is empty.
         async fn set_topic_mode(
@@ -12556,7 +12766,10 @@ pub mod mirror_service_server {
         ) -> std::result::Result<
             tonic::Response<super::SetTopicModeResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ExportToMirror returns what a mirror of this cluster cannot get through Kafka's protocol. It
         /// needs Describe on the cluster, and leaves out the queues of topics that the caller may not describe.
         async fn export_to_mirror(
@@ -12565,7 +12778,10 @@ pub mod mirror_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ExportToMirrorResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// MirrorService manages mirrors. Any broker accepts its calls, and each is safe to repeat. They need
     /// the feature level `mirroring`, and Alter on the cluster unless noted otherwise. A call that must
@@ -13514,7 +13730,10 @@ pub mod topology_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListQueueDefinitionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ConfigureQueue changes the given settings of a queue, and keeps the others. It can also create it.
         async fn configure_queue(
             &self,
@@ -13522,7 +13741,10 @@ pub mod topology_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ConfigureQueueResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListExchanges lists one page of the exchanges that the caller may describe.
         async fn list_exchanges(
             &self,
@@ -13530,7 +13752,10 @@ pub mod topology_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListExchangesResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CreateExchange succeeds if the same exchange exists, and fails with DUPLICATE_RESOURCE if it differs.
         async fn create_exchange(
             &self,
@@ -13538,7 +13763,10 @@ pub mod topology_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CreateExchangeResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteExchange deletes an exchange if it exists, with the bindings from and to it.
         async fn delete_exchange(
             &self,
@@ -13546,7 +13774,10 @@ pub mod topology_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteExchangeResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ChangeBinding adds or removes a binding.
         async fn change_binding(
             &self,
@@ -13554,7 +13785,10 @@ pub mod topology_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ChangeBindingResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// TopologyService reads and changes all settings of queues, and the exchanges that route to them. It has
     /// the errors of QueueService. Every call is safe to retry.
@@ -14208,7 +14442,10 @@ pub mod route_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListRoutesResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// SetRouteUser replaces the user of an existing route.
         async fn set_route_user(
             &self,
@@ -14216,7 +14453,10 @@ pub mod route_service_server {
         ) -> std::result::Result<
             tonic::Response<super::SetRouteUserResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// RouteService lists routes and changes their users. A route works only while its user exists, may read
     /// its source and may write its destination. Every call is safe to retry.
@@ -15454,7 +15694,10 @@ pub mod security_service_server {
         async fn who_am_i(
             &self,
             request: tonic::Request<super::WhoAmIRequest>,
-        ) -> std::result::Result<tonic::Response<super::WhoAmIResponse>, tonic::Status>;
+        ) -> std::result::Result<tonic::Response<super::WhoAmIResponse>, tonic::Status> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeSecurity returns the responding broker's mode, and what enforcing it would deny.
         async fn describe_security(
             &self,
@@ -15462,7 +15705,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeSecurityResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CreateUser creates a user. It fails with DUPLICATE_RESOURCE if the user exists.
         async fn create_user(
             &self,
@@ -15470,7 +15716,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CreateUserResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// SetPassword replaces a user's password. Clients that used the old one must authenticate again.
         async fn set_password(
             &self,
@@ -15478,7 +15727,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::SetPasswordResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteUser deletes a user with its password, tokens, ACLs and quotas.
         async fn delete_user(
             &self,
@@ -15486,7 +15738,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteUserResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListUsers lists the users, sorted by name.
         async fn list_users(
             &self,
@@ -15494,7 +15749,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListUsersResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CreateToken creates an API token that authenticates as a user.
         async fn create_token(
             &self,
@@ -15502,7 +15760,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CreateTokenResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteToken revokes an API token.
         async fn delete_token(
             &self,
@@ -15510,7 +15771,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteTokenResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListTokens lists API tokens without their secrets, sorted by id.
         async fn list_tokens(
             &self,
@@ -15518,7 +15782,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListTokensResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CreateAcls adds ACLs. Adding one that exists has no effect.
         async fn create_acls(
             &self,
@@ -15526,7 +15793,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CreateAclsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteAcls deletes the ACLs that match any of the filters.
         async fn delete_acls(
             &self,
@@ -15534,7 +15804,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteAclsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListAcls lists ACLs, sorted by principal and resource.
         async fn list_acls(
             &self,
@@ -15542,7 +15815,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListAclsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CheckAcl says whether a principal may do something when ACLs are enforced, and why.
         async fn check_acl(
             &self,
@@ -15550,7 +15826,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CheckAclResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// SetQuotas sets or removes the quotas of a user.
         async fn set_quotas(
             &self,
@@ -15558,7 +15837,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::SetQuotasResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListQuotas lists all quotas, sorted by user.
         async fn list_quotas(
             &self,
@@ -15566,7 +15848,10 @@ pub mod security_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListQuotasResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// SecurityService manages who may do what.
     #[derive(Debug)]
@@ -16552,7 +16837,10 @@ pub mod preview_service_server {
         ) -> std::result::Result<
             tonic::Response<super::PreviewChangesResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// PreviewService compares the cluster with the state that a set of changes would result in.
     #[derive(Debug)]
@@ -17279,7 +17567,10 @@ pub mod remote_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeRemoteResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CheckRemote compares the next objects of one partition with its manifest.
         async fn check_remote(
             &self,
@@ -17287,7 +17578,10 @@ pub mod remote_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CheckRemoteResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// FlushRemote uploads the stable records of one partition now.
         async fn flush_remote(
             &self,
@@ -17295,7 +17589,10 @@ pub mod remote_service_server {
         ) -> std::result::Result<
             tonic::Response<super::FlushRemoteResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
         /// call changes nothing, unless it adds `take_over`.
         async fn restore_cluster(
@@ -17304,7 +17601,10 @@ pub mod remote_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RestoreClusterResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// RestoreTopic starts to restore a deleted topic, under a new id.
         async fn restore_topic(
             &self,
@@ -17312,7 +17612,10 @@ pub mod remote_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RestoreTopicResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// RemoteService manages what a cluster keeps in its object store. Any broker accepts its calls. They
     /// need Alter on the cluster and the feature level `tiering`, unless noted otherwise. A call that
@@ -17839,7 +18142,10 @@ pub mod backup_service_server {
         ) -> std::result::Result<
             tonic::Response<super::FlushBackupResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CheckBackup does the same, and then tells whether the cluster could be restored.
         async fn check_backup(
             &self,
@@ -17847,7 +18153,10 @@ pub mod backup_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CheckBackupResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ClaimStore makes the brokers use their object store again, if none of them recognizes it.
         async fn claim_store(
             &self,
@@ -17855,7 +18164,10 @@ pub mod backup_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ClaimStoreResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// BackupService has the calls for the backup of the whole cluster. They need the same as those of
     /// RemoteService.
@@ -18509,7 +18821,10 @@ pub mod schema_service_server {
         ) -> std::result::Result<
             tonic::Response<super::RegisterSchemaResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// GetSchema returns a schema by id, or by subject and version.
         async fn get_schema(
             &self,
@@ -18517,7 +18832,10 @@ pub mod schema_service_server {
         ) -> std::result::Result<
             tonic::Response<super::GetSchemaResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListSubjects lists one page of the subjects that the caller may describe.
         async fn list_subjects(
             &self,
@@ -18525,7 +18843,10 @@ pub mod schema_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListSubjectsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DeleteSubject deletes one version of a subject, or all of them.
         async fn delete_subject(
             &self,
@@ -18533,7 +18854,10 @@ pub mod schema_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DeleteSubjectResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ConfigureSubject reads or changes the compatibility level and the mode.
         async fn configure_subject(
             &self,
@@ -18541,7 +18865,10 @@ pub mod schema_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ConfigureSubjectResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// SchemaService manages schemas. Any broker accepts its calls. Changes need feature level 14.
     ///
@@ -19477,7 +19804,10 @@ pub mod transaction_service_server {
         ) -> std::result::Result<
             tonic::Response<super::InitTransactionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// CommitTransactionOffsets adds offsets to the transaction, and begins one if none is open. The
         /// checks and errors are those of CommitOffsets. Until the transaction ends, FetchOffsets returns the
         /// old offsets, and a new owner of the partitions does not get them in its assignment.
@@ -19487,7 +19817,10 @@ pub mod transaction_service_server {
         ) -> std::result::Result<
             tonic::Response<super::CommitTransactionOffsetsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// EndTransaction commits or aborts. Success means that the decision is on disk at a quorum. The call
         /// also waits up to 2 s for all partitions to make the result visible.
         async fn end_transaction(
@@ -19496,7 +19829,10 @@ pub mod transaction_service_server {
         ) -> std::result::Result<
             tonic::Response<super::EndTransactionResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// DescribeTransaction describes a transactional id, or fails with TRANSACTIONAL_ID_NOT_FOUND.
         async fn describe_transaction(
             &self,
@@ -19504,7 +19840,10 @@ pub mod transaction_service_server {
         ) -> std::result::Result<
             tonic::Response<super::DescribeTransactionResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListTransactions lists one page of the transactional ids that the caller may describe.
         async fn list_transactions(
             &self,
@@ -19512,7 +19851,10 @@ pub mod transaction_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListTransactionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// AbortTransaction aborts another producer's open transaction, as its timeout would. It fails with
         /// TRANSACTIONAL_ID_NOT_FOUND, or with INVALID_TXN_STATE if no transaction is open.
         async fn abort_transaction(
@@ -19521,7 +19863,10 @@ pub mod transaction_service_server {
         ) -> std::result::Result<
             tonic::Response<super::AbortTransactionResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// ListOpenTransactions lists the transactions that hold back the read-committed consumers of a
         /// partition.
         async fn list_open_transactions(
@@ -19530,7 +19875,10 @@ pub mod transaction_service_server {
         ) -> std::result::Result<
             tonic::Response<super::ListOpenTransactionsResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
         /// AbortOrphanedTransaction aborts a transaction that is open in a partition although no coordinator
         /// knows it, which an unsafe recovery can cause. It fails with INVALID_TXN_STATE otherwise.
         async fn abort_orphaned_transaction(
@@ -19539,7 +19887,10 @@ pub mod transaction_service_server {
         ) -> std::result::Result<
             tonic::Response<super::AbortOrphanedTransactionResponse>,
             tonic::Status,
-        >;
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
     /// TransactionService runs and inspects transactions. Any broker accepts its calls, and a retry of the
     /// same request is always safe. The cluster must be at feature level 11.

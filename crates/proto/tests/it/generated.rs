@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use protox::prost::Message;
 use tonic_prost_build::Builder;
 
+use crate::lists;
+
 /// The protocol between brokers. It is generated separately because it is behind a Cargo feature.
-const RAFT: &str = "tidelog/v1/raft.proto";
+pub(crate) const RAFT: &str = "tidelog/v1/raft.proto";
 
 #[test]
 fn generated_code_is_committed() {
@@ -37,12 +39,14 @@ fn generated_code_is_committed() {
     let raft = [RAFT.to_owned()];
     let between = fresh.path().join("tidelog.v1.raft.rs");
     generate(&contract, &raft, tonic_prost_build::configure(), &between);
-    let mut descriptors = protox::Compiler::new([&contract]).unwrap();
-    let descriptors = descriptors.include_imports(true).open_files(&public).unwrap();
+    let mut compiler = protox::Compiler::new([&contract]).unwrap();
+    let descriptors = compiler.include_imports(true).open_files(&public).unwrap();
     let descriptors = descriptors.file_descriptor_set().encode_to_vec();
     fs::write(fresh.path().join("tidelog.v1.bin"), descriptors).unwrap();
+    let files = compiler.open_files(&raft).unwrap().file_descriptor_set().file;
+    fs::write(fresh.path().join("lists.rs"), lists::generate(&files)).unwrap();
 
-    for name in ["tidelog.v1.rs", "tidelog.v1.raft.rs", "tidelog.v1.bin"] {
+    for name in ["tidelog.v1.rs", "tidelog.v1.raft.rs", "tidelog.v1.bin", "lists.rs"] {
         let generated = fs::read(fresh.path().join(name)).unwrap();
         if std::env::var_os("UPDATE").is_some() {
             fs::create_dir_all(&committed).unwrap();
@@ -78,7 +82,7 @@ fn generate(contract: &Path, protos: &[String], builder: Builder, out: &PathBuf)
         .compile_fds(descriptors)
         .unwrap();
     let code = fs::read_to_string(folder.path().join("tidelog.v1.rs")).unwrap();
-    fs::write(out, share_unary_code(&code)).unwrap();
+    fs::write(out, add_default_bodies(&share_unary_code(&code))).unwrap();
 }
 
 /// Makes the unary methods use `src/unary.rs`. Each method creates a codec and then calls tonic.
@@ -94,4 +98,27 @@ fn share_unary_code(code: &str) -> String {
     }
     assert!(!shared.contains(".unary("), "tonic generates another kind of unary call");
     shared
+}
+
+/// Gives each method of a server's trait a default body, so that a new RPC breaks no implementation.
+/// tonic's option for that would remove the released types of the response streams.
+fn add_default_bodies(code: &str) -> String {
+    const BODY: &str = r#"> {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }"#;
+    let (mut changed, mut is_in_trait, mut is_in_signature) = (String::new(), false, false);
+    for line in code.lines() {
+        is_in_trait = line.starts_with("    pub trait ") || is_in_trait && line != "    }";
+        is_in_signature |= is_in_trait && line.starts_with("        async fn ");
+        match line.strip_suffix(">;").filter(|_| is_in_signature) {
+            Some(start) => {
+                changed.extend([start, BODY, "\n"]);
+                is_in_signature = false;
+            }
+            None => changed.extend([line, "\n"]),
+        }
+    }
+    assert!(changed.contains(BODY), "tonic generates another kind of trait");
+    changed
 }

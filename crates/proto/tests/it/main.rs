@@ -3,3 +3,4 @@
 
 mod framing;
 mod generated;
+mod lists;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use crc32c::crc32c;
 use futures_util::{FutureExt, StreamExt, stream};
 use http_body::Frame;
 use http_body_util::StreamBody;
@@ -29,127 +30,25 @@ fn decode<M: Message + Default + PartialEq>(bytes: &[u8]) -> String {
 }
 
 macro_rules! messages {
-    ($($message:ident),* $(,)?) => {
+    ($($message:ident)*) => {
         /// Every message, by name.
         static ALL: &[(&str, Decode)] = &[$((stringify!($message), decode::<v1::$message>)),*];
     };
 }
 
-messages! {
-    Error,
-    RouteUser, RouteId, RouteDescription, ListRoutesRequest, ListRoutesResponse, SetRouteUserRequest,
-    SetRouteUserResponse, PreviewChangesRequest, PreviewChangesResponse, ChangeRisk,
-    LeaderHint, TopicPartition, OffsetSpec, Record, RecordHeader, ConfigEntry,
-    CreateTopicsRequest, NewTopic, ConfigValue, CreateTopicsResponse, CreateTopicsResult,
-    CreatedTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicsResult,
-    AlterConfigsRequest, TopicConfigs, AlterConfigsResponse, AlterConfigsResult,
-    TransferLeaderRequest, TransferLeaderItem, TransferLeaderResponse, TransferLeaderResult,
-    ClusterHealthRequest, ClusterHealthResponse, DescribePartitionRaftRequest,
-    DescribePartitionRaftResponse, DescribePartitionRaftResult, PartitionRaft, ReplicaRaft,
-    SetLogLevelRequest, SetLogLevelResponse, ScrubPartitionRequest, ScrubPartitionResponse,
-    CreatePartitionsRequest, NewPartitions, CreatePartitionsResponse, CreatePartitionsResult,
-    TrimPartitionsRequest, TrimPartitionsItem, TrimPartitionsResponse, TrimPartitionsResult,
-    MovePartitionsRequest, MovePartitionsItem, MovePartitionsResponse, CanStopRequest,
-    CanStopResponse, StopRisk, RebalancePartitionsRequest, RebalancePartitionsResponse,
-    PlannedMove, PlannedLoad, DrainBrokerRequest, DrainBrokerResponse, RemoveBrokerRequest,
-    RemoveBrokerResponse, FinalizeUpgradeRequest, FinalizeUpgradeResponse, Feature,
-    BrokerSoftware, DescribeConfigurationRequest, DescribeConfigurationResponse,
-    DescribeReplicasRequest, DescribeReplicasResponse, HostedReplica,
-    ProduceRequest, ProduceResponse, Appended, FetchRequest, FetchOpen, FetchUntil,
-    FetchCredit, FetchResponse, ListOffsetsRequest, ListOffsetsItem, ListOffsetsResponse,
-    ListOffsetsResult, ListedOffset, InitProducerRequest, InitProducerResponse,
-    ProducerIdentity, ProducerSequence, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult,
-    FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, HeartbeatRequest, Subscription,
-    Holdings, HeartbeatResponse, AssignedPartition, CommittedOffset, LeaveGroupRequest,
-    LeaveGroupResponse, CommitOffsetsRequest, OffsetCommit, CommitOffsetsResponse,
-    CommitOffsetsResult, FetchOffsetsRequest, FetchOffsetsResponse, GroupOffset,
-    ListGroupsRequest, ListGroupsResponse, GroupListing, DescribeGroupRequest,
-    DescribeGroupResponse, GroupMember, GroupHolding, SeekGroupRequest, SeekTarget,
-    SeekGroupResponse, SeekGroupResult, DeleteGroupRequest, DeleteGroupResponse,
-    DeleteOffsetsRequest, DeleteOffsetsResponse, DeleteOffsetsResult, SubscribeRequest,
-    SubscribeOpen, SubscribeCredit, SubscribeAck, SubscribeResponse, SubscribeOpened,
-    SubscribeRecords, SubscribeAssignment, DescribeClusterRequest, DescribeClusterResponse,
-    Broker, ListenerAddress, DescribeTopicsRequest, DescribeTopicsResponse,
-    DescribeTopicsResult, TopicDescription, PartitionDescription, ListTopicsRequest,
-    ListTopicsResponse, TopicListing, IntroduceRequest, IntroduceResponse, RaftVote, RaftLogId,
-    CommandRequest, CommandResponse,
-    RaftEntry, RaftPart, ExchangeRequest, StreamHello, ExchangeResponse, RaftRequest, AppendRequest,
-    VoteRequest, TransferRequest, EndStream, Probe, Reachability, ProbeReply, Beat, SleepingGroup, LaggingVoter, BeatReply, Campaign, RaftResponse,
-    AppendSuccess, VoteReply, TransferReply, InstallSnapshotRequest, SnapshotHeader,
-    InstallSnapshotResponse, ReadLogRequest, ReadLogResponse, ReadLogHeader, SurveyRequest,
-    SurveyResponse, GroupStanding, UnsafeRecoverRequest, UnsafeRecoverResponse, RecoveredGroup,
-    DeadBroker, RebuiltOn, OneWayLink, SetReplicationFactorRequest, SetReplicationFactorResponse,
-    DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, AlterTopicDefaultsRequest,
-    AlterTopicDefaultsResponse, ListenerTls,
-    WhoAmIRequest, WhoAmIResponse, DescribeSecurityRequest, DescribeSecurityResponse, Denial,
-    CreateUserRequest, CreateUserResponse, SetPasswordRequest, SetPasswordResponse,
-    DeleteUserRequest, DeleteUserResponse, ListUsersRequest, ListUsersResponse, User,
-    ScramCredential, CreateTokenRequest, CreateTokenResponse, Token, DeleteTokenRequest,
-    DeleteTokenResponse, ListTokensRequest, ListTokensResponse, Acl, CreateAclsRequest,
-    CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, ListAclsRequest, ListAclsResponse,
-    CheckAclRequest, CheckAclResponse, Quota, SetQuotasRequest, SetQuotasResponse,
-    ListQuotasRequest, ListQuotasResponse, AwaitMetadataRequest, AwaitMetadataResponse,
-    InitTransactionsRequest, InitTransactionsResponse, CommitTransactionOffsetsRequest,
-    CommitTransactionOffsetsResponse, EndTransactionRequest, EndTransactionResponse,
-    TransactionListing, DescribeTransactionRequest, DescribeTransactionResponse,
-    ListTransactionsRequest, ListTransactionsResponse, AbortTransactionRequest,
-    AbortTransactionResponse, ListOpenTransactionsRequest, ListOpenTransactionsResponse,
-    OpenTransaction, AbortOrphanedTransactionRequest, AbortOrphanedTransactionResponse,
-    TransactionParticipant, EnlistRequest, EnlistResponse, WriteMarkersRequest, WriteMarkersResponse,
-    OffsetRange, MirrorSettings, CreateMirrorRequest, CreateMirrorResponse, DescribeMirrorsRequest,
-    DescribeMirrorsResponse, Mirror, MirrorTopic, MirrorPartition, ChangeMirrorRequest,
-    ChangeMirrorResponse, VerifyMirrorRequest, VerifyMirrorResponse, PromoteMirrorRequest,
-    PromoteMirrorResponse, RejoinMirrorRequest, RejoinMirrorResponse, RejoinedTopic,
-    SetTopicModeRequest, SetTopicModeResponse, ExportToMirrorRequest, ExportToMirrorResponse,
-    MirrorOmission, OneSidedKey,
-    ExportedQueue, DescribeRemoteRequest, DescribeRemoteResponse, RemoteTopic, RemotePartition,
-    RestorableTopic, CheckRemoteRequest, CheckRemoteResponse, FlushRemoteRequest, FlushRemoteResponse,
-    RestoreClusterRequest, RestoreClusterResponse, RestoreTopicRequest, RestoreTopicResponse,
-    FlushBackupRequest, FlushBackupResponse, CheckBackupRequest, CheckBackupResponse,
-    ClaimStoreRequest, ClaimStoreResponse,
-    RestoredTopic, ReportRemoteRequest, ReportRemoteResponse, RemoteReplica, RestoreOffsetsRequest,
-    RestoreOffsetsResponse, ReportMirrorRequest, ReportMirrorResponse, CopyOffsetsRequest, CopiedOffset,
-    CopyOffsetsResponse,
-    QueueDrops, SetAsideRecord, QueueCheckpoint, QueueLane, UnfinishedRecord, ExportQueueRequest,
-    ExportQueueResponse, ImportQueueRequest, ImportQueueResponse,
-    QueueName, QueueSettings, QueueSummary, CreateQueueRequest, CreateQueueResponse,
-    ListQueuesRequest, ListQueuesResponse, DescribeQueueRequest, DescribeQueueResponse,
-    QueuePartition, DeleteQueueRequest, DeleteQueueResponse, PurgeQueueRequest, PurgeQueueResponse,
-    SeekQueueRequest, SeekQueueResponse, RedriveQueueRequest, RedriveQueueResponse, SendRequest,
-    SendResponse, SendResult, ReceiveRequest, ReceiveResponse, QueueDelivery, Receipt, Settlement,
-    SettleRequest, SettleResponse, WorkRequest, WorkResponse, DispatchRequest, LeaseOperation,
-    SettleOperation, PeerSettlement, InspectOperation, ReviveOperation, AppendUniqueOperation,
-    DispatchResponse, LeasedRecord, QueueBoundary, BoundaryTransaction,
-    ReportActivityRequest, ReportActivityResponse, LatencyBucket, ActivityOfReplica, ActivityOfGroup,
-    ReportAvailabilityRequest, ReportAvailabilityResponse, TornTailWait, AwaitedBroker,
-    ReplaceBrokerRequest, ReplaceBrokerResponse, BrokerReplacement, RequestReplacementRequest,
-    RequestReplacementResponse, ApproveReplacementRequest, ApproveReplacementResponse,
-    KeyAppendRequest, KeyAppendRecord, Condition, KeyAppendResponse, KeysAppended, Conflict,
-    FailedCondition, Freshness, KeyRecord, KeyGetRequest, KeyGetResponse, KeyHistoryRequest,
-    KeyHistoryResponse, KeyScanRequest, KeyScanResponse, KeyWatchRequest, KeyWatchResponse,
-    WaitForGroupRequest, WaitForGroupResponse, Schema, SchemaReference, RegisterSchemaRequest,
-    RegisterSchemaResponse, GetSchemaRequest, GetSchemaResponse, SchemaDependency,
-    ListSubjectsRequest, ListSubjectsResponse, SubjectSummary, DeleteSubjectRequest,
-    DeleteSubjectResponse, ConfigureSubjectRequest, ConfigureSubjectResponse, RecordPosition,
-    TraceEventRequest, TraceEventResponse, TracedEvent,
-    ListConnectionsRequest, ListConnectionsResponse, ClientConnection, ConnectionConsumer,
-    CloseConnectionRequest, CloseConnectionResponse, QueueSetting, QueueDefinition,
-    ListQueueDefinitionsRequest, ListQueueDefinitionsResponse, ConfigureQueueRequest,
-    ConfigureQueueResponse, ExchangeDefinition, ExchangeBinding, BindingHeader,
-    ListExchangesRequest, ListExchangesResponse, CreateExchangeRequest, CreateExchangeResponse,
-    DeleteExchangeRequest, DeleteExchangeResponse, ChangeBindingRequest, ChangeBindingResponse,
-    ActivityOfQueue, LogStart,
-}
+tidelog_proto::with_messages!(messages);
 
-/// The first two input bytes select the message type, and the rest is the message. The low byte is
-/// first, and a missing byte counts as 0.
+/// The first four input bytes select the message type, and the rest is the message. They are the
+/// checksum of its name, or just below it. So a new message type changes few saved inputs.
 pub(super) const MESSAGES: Target = Target {
     name: "messages",
-    samples: || (0..ALL.len() as u16).map(|message| message.to_le_bytes().to_vec()).collect(),
+    samples: || ALL.iter().map(|(name, _)| crc32c(name.as_bytes()).to_be_bytes().into()).collect(),
     run: |input| {
-        let (selector, rest) = input.split_at(input.len().min(2));
-        let index = selector.iter().rfold(0, |index, byte| index << 8 | usize::from(*byte));
-        let (name, decode) = ALL[index % ALL.len()];
+        let Some((selector, rest)) = input.split_first_chunk() else { return "short".into() };
+        let distance =
+            |name: &str| crc32c(name.as_bytes()).wrapping_sub(u32::from_be_bytes(*selector));
+        let (name, decode) =
+            ALL.iter().min_by_key(|(name, _)| distance(name)).expect("there are some");
         format!("{name}: {}", decode(rest))
     },
     fix_up: None,
@@ -208,24 +107,3 @@ pub(super) const STATUS: Target = Target {
     fix_up: None,
     allocates: (16 * 1024, 64),
 };
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_message_is_in_the_list() {
-        let generated = [
-            include_str!("../../../../crates/proto/src/gen/tidelog.v1.rs"),
-            include_str!("../../../../crates/proto/src/gen/tidelog.v1.raft.rs"),
-        ];
-        let lines = generated.iter().flat_map(|text| text.lines());
-        let structs = lines.filter_map(|line| line.strip_prefix("pub struct "));
-        let names = structs.filter_map(|rest| rest.split([' ', '<']).next());
-        let missing: Vec<&str> = names
-            .filter(|name| !name.ends_with("Server") && !name.ends_with("Client"))
-            .filter(|name| !ALL.iter().any(|(listed, _)| listed == name))
-            .collect();
-        assert_eq!(missing, Vec::<&str>::new(), "add them to the list");
-    }
-}

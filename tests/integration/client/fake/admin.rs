@@ -86,13 +86,6 @@ impl AdminService for Broker {
         Ok(Response::new(v1::DeleteTopicsResponse { results }))
     }
 
-    async fn alter_configs(
-        &self,
-        _: Request<v1::AlterConfigsRequest>,
-    ) -> Result<Response<v1::AlterConfigsResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
     async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,
@@ -153,96 +146,5 @@ impl AdminService for Broker {
         });
         let results = results.collect();
         Ok(Response::new(v1::DescribePartitionRaftResponse { results }))
-    }
-
-    async fn scrub_partition(
-        &self,
-        _: Request<v1::ScrubPartitionRequest>,
-    ) -> Result<Response<v1::ScrubPartitionResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn unsafe_recover(
-        &self,
-        _: Request<v1::UnsafeRecoverRequest>,
-    ) -> Result<Response<v1::UnsafeRecoverResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn move_partitions(
-        &self,
-        _: Request<v1::MovePartitionsRequest>,
-    ) -> Result<Response<v1::MovePartitionsResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn trim_partitions(
-        &self,
-        _: Request<v1::TrimPartitionsRequest>,
-    ) -> Result<Response<v1::TrimPartitionsResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn create_partitions(
-        &self,
-        _: Request<v1::CreatePartitionsRequest>,
-    ) -> Result<Response<v1::CreatePartitionsResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn rebalance_partitions(
-        &self,
-        _: Request<v1::RebalancePartitionsRequest>,
-    ) -> Result<Response<v1::RebalancePartitionsResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn drain_broker(
-        &self,
-        _: Request<v1::DrainBrokerRequest>,
-    ) -> Result<Response<v1::DrainBrokerResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn remove_broker(
-        &self,
-        _: Request<v1::RemoveBrokerRequest>,
-    ) -> Result<Response<v1::RemoveBrokerResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn finalize_upgrade(
-        &self,
-        _: Request<v1::FinalizeUpgradeRequest>,
-    ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn describe_replicas(
-        &self,
-        _: Request<v1::DescribeReplicasRequest>,
-    ) -> Result<Response<v1::DescribeReplicasResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn can_stop(
-        &self,
-        _: Request<v1::CanStopRequest>,
-    ) -> Result<Response<v1::CanStopResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn describe_configuration(
-        &self,
-        _: Request<v1::DescribeConfigurationRequest>,
-    ) -> Result<Response<v1::DescribeConfigurationResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
-    }
-
-    async fn set_log_level(
-        &self,
-        _: Request<v1::SetLogLevelRequest>,
-    ) -> Result<Response<v1::SetLogLevelResponse>, Status> {
-        Err(Status::unimplemented("not needed"))
     }
 }

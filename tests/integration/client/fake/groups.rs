@@ -7,7 +7,7 @@ use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::{self, Error, LeaderHint};
 use tidelog_types::{BrokerId, ErrorCode};
 use tokio_stream::Stream;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 use super::Broker;
 use super::world::State;
@@ -259,13 +259,6 @@ impl GroupService for Broker {
             partitions.collect()
         });
         Ok(Response::new(v1::DeleteOffsetsResponse { results }))
-    }
-
-    async fn subscribe(
-        &self,
-        _: Request<Streaming<v1::SubscribeRequest>>,
-    ) -> Result<Response<Self::SubscribeStream>, Status> {
-        Err(Status::unimplemented("not for this client"))
     }
 }
 

@@ -176,20 +176,6 @@ impl LogService for Broker {
         });
         Ok(Response::new(v1::InitProducerResponse { identity: Some(identity) }))
     }
-
-    async fn produce_records(
-        &self,
-        _: Request<v1::ProduceRecordsRequest>,
-    ) -> Result<Response<v1::ProduceRecordsResponse>, Status> {
-        Err(Status::unimplemented("not for this client"))
-    }
-
-    async fn fetch_records(
-        &self,
-        _: Request<v1::FetchRecordsRequest>,
-    ) -> Result<Response<v1::FetchRecordsResponse>, Status> {
-        Err(Status::unimplemented("not for this client"))
-    }
 }
 
 impl super::world::Partition {
