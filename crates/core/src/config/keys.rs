@@ -28,6 +28,8 @@ pub(super) struct Key<T = Settings> {
     pub(super) put: fn(&mut T, &str) -> bool,
     /// Formats the current value.
     pub(super) show: fn(&T) -> String,
+    /// The current value, as a file has it.
+    pub(super) to_toml: fn(&T) -> toml::Value,
 }
 
 /// The environment variable that overrides the key with this full name.
@@ -97,6 +99,7 @@ macro_rules! keys {
                 true
             },
             show: |config| config.$($field).+.show(),
+            to_toml: |config| config.$($field).+.to_toml(),
         },)*];
     };
 }

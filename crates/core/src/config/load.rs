@@ -172,7 +172,7 @@ fn is_section(name: &str) -> bool {
 }
 
 /// Converts a TOML value to the text form that its environment variable would have.
-fn as_text(value: &toml::Value) -> Option<String> {
+pub(super) fn as_text(value: &toml::Value) -> Option<String> {
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),

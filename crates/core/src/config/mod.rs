@@ -10,6 +10,7 @@ mod front_ends;
 mod keys;
 mod load;
 mod networks;
+mod print;
 mod proxies;
 mod reference;
 mod remote;

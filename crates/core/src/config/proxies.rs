@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use serde::{Serialize, Serializer};
 
 use super::Settings;
-use super::values::Value;
+use super::values::{Value, toml_list};
 use crate::endpoint::{Endpoint, ListenerId};
 
 /// A list of IP addresses and ranges.
@@ -71,6 +71,10 @@ impl Value for Proxies {
 
     fn show(&self) -> String {
         Vec::from_iter(self.0.iter().map(IpNet::to_string)).join(",")
+    }
+
+    fn to_toml(&self) -> toml::Value {
+        toml_list(&self.0)
     }
 }
 

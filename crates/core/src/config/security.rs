@@ -8,7 +8,7 @@ use tidelog_auth::token::TokenHash;
 use tidelog_types::acl::{ANY_USER, validate_principal};
 use tidelog_types::user::ANONYMOUS_USER;
 
-use super::values::{Value, words};
+use super::values::{Value, toml_list, words};
 use super::{HostPort, ListenerTls, Settings, TlsMode};
 use crate::endpoint::{Endpoint, ListenerId};
 
@@ -226,6 +226,10 @@ impl Value for Vec<TokenHash> {
     fn show(&self) -> String {
         self.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
+
+    fn to_toml(&self) -> toml::Value {
+        toml_list(self)
+    }
 }
 
 /// A list of principals.
@@ -254,6 +258,10 @@ impl Value for Vec<String> {
 
     fn show(&self) -> String {
         self.join(",")
+    }
+
+    fn to_toml(&self) -> toml::Value {
+        toml_list(self)
     }
 }
 

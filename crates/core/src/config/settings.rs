@@ -1,6 +1,5 @@
 //! A broker's whole configuration: [`Config`], and the sections that later releases added.
 
-use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,9 +11,9 @@ use super::proxies::ProxyConfig;
 use super::security::is_loopback;
 use super::{
     ByteSize, Config, ConfigError, HostPort, ListenerConfig, ListenerTls, NetworkListener,
-    OptionalListener, SecurityConfig, Span, TlsConfig, check, load,
+    OptionalListener, SecurityConfig, Span, TlsConfig, check, load, print,
 };
-use crate::endpoint::{Endpoint, ListenerId};
+use crate::endpoint::ListenerId;
 
 /// Every key of `docs/config.md`. It dereferences to [`Config`].
 ///
@@ -217,80 +216,7 @@ impl Settings {
     /// outside [`Config`] are left out if none of their keys is set.
     #[must_use]
     pub fn print(&self) -> String {
-        fn section(name: &str, value: &impl Serialize) -> String {
-            let keys = toml::to_string(value).expect("every value can be serialized as TOML");
-            format!("\n[{name}]\n{keys}")
-        }
-        /// Adds a key to a section, if that is printed.
-        fn insert(text: &mut String, section: &str, key: &str, value: &impl Serialize) {
-            let line = toml::to_string(&BTreeMap::from([(key, value)]));
-            let head = format!("\n[{section}]\n");
-            if let Some(at) = text.find(&head) {
-                text.insert_str(
-                    at + head.len(),
-                    &line.expect("every value can be serialized as TOML"),
-                );
-            }
-        }
-        let mut text = self.config.print();
-        for (name, listener) in self.optional_listeners() {
-            text.extend(listener.map(|listener| section(&format!("listener.{name}"), &listener)));
-            let has_host = name == Endpoint::Console && self.console.bind.is_some();
-            if let Some(host) = self.console_host.as_deref().filter(|_| has_host) {
-                text += &format!("host = {}\n", toml::Value::from(host));
-            }
-            let has_timeout = name == Endpoint::Amqp && self.amqp.bind.is_some();
-            if let Some(timeout) = self.amqp_consumer_timeout.filter(|_| has_timeout) {
-                text += &format!("consumer_timeout = \"{timeout}\"\n");
-            }
-        }
-        text.extend(self.networks.iter().map(|it| section(&it.id.section(), it)));
-        for (id, tls) in self.all_tls() {
-            if *tls != ListenerTls::default() {
-                text += &section(&format!("{}.tls", id.section()), tls);
-            }
-            let proxies = self.proxies_of(&id);
-            if id.network.is_none() && !proxies.is_empty() {
-                insert(&mut text, &id.section(), "proxy_from", &proxies);
-            }
-        }
-        if let Some(bytes) = &self.capacity.client_bytes {
-            insert(&mut text, "limits", "client_bytes", bytes);
-        }
-        let producers = self.capacity.producers_per_partition;
-        if producers != CapacityConfig::default().producers_per_partition {
-            insert(&mut text, "limits", "producers_per_partition", &producers);
-        }
-        if self.respread != RespreadConfig::default() {
-            insert(&mut text, "replicas", "respread_after", &self.respread.after);
-        }
-        if self.replacement.is_automatic {
-            insert(&mut text, "replicas", "auto_replace", &true);
-        }
-        if let Some(wait) = &self.replacement.bootstrap_wait {
-            insert(&mut text, "raft", "bootstrap_wait", wait);
-        }
-        if self.mirror != MirrorConfig::default() {
-            text += &section("mirror", &self.mirror);
-        }
-        if self.remote != RemoteConfig::default() {
-            text += &section("remote", &self.remote);
-        }
-        if self.journal != JournalConfig::default() {
-            text += &section("journal", &self.journal);
-        }
-        if self.transactions != TransactionsConfig::default() {
-            text += &section("transactions", &self.transactions);
-        }
-        if self.kafka != KafkaConfig::default() {
-            text += &section("kafka", &self.kafka);
-        }
-        if self.security != SecurityConfig::default() {
-            let table = BTreeMap::from([("security", &self.security)]);
-            text += "\n";
-            text += &toml::to_string(&table).expect("every value can be serialized as TOML");
-        }
-        text
+        print::print(self)
     }
 
     /// How long an empty initial broker waits before it forms a cluster. A survivor redials every

@@ -26,6 +26,15 @@ pub(super) trait Value: Sized {
 
     /// Formats the value so that [`Value::read`] can parse it.
     fn show(&self) -> String;
+
+    /// The value as a file has it.
+    fn to_toml(&self) -> toml::Value {
+        self.show().into()
+    }
+}
+
+pub(super) fn toml_list(items: &[impl ToString]) -> toml::Value {
+    Vec::from_iter(items.iter().map(ToString::to_string)).into()
 }
 
 /// Whether `value` is within the inclusive bounds, which are given in text form.
@@ -138,6 +147,10 @@ impl Value for u32 {
     fn show(&self) -> String {
         self.to_string()
     }
+
+    fn to_toml(&self) -> toml::Value {
+        (*self).into()
+    }
 }
 
 impl Value for bool {
@@ -149,6 +162,10 @@ impl Value for bool {
 
     fn show(&self) -> String {
         self.to_string()
+    }
+
+    fn to_toml(&self) -> toml::Value {
+        (*self).into()
     }
 }
 
@@ -193,6 +210,10 @@ impl<T: Value> Value for Option<T> {
 
     fn show(&self) -> String {
         self.as_ref().map_or_else(String::new, T::show)
+    }
+
+    fn to_toml(&self) -> toml::Value {
+        self.as_ref().map_or_else(|| "".into(), T::to_toml)
     }
 }
 
@@ -289,6 +310,10 @@ impl Value for Vec<InitialBroker> {
     fn show(&self) -> String {
         self.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
+
+    fn to_toml(&self) -> toml::Value {
+        toml_list(self)
+    }
 }
 
 impl Value for Vec<HostPort> {
@@ -300,6 +325,10 @@ impl Value for Vec<HostPort> {
 
     fn show(&self) -> String {
         self.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+    }
+
+    fn to_toml(&self) -> toml::Value {
+        toml_list(self)
     }
 }
 
