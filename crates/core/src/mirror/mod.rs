@@ -30,6 +30,8 @@ mod link;
 mod modes;
 mod omissions;
 mod records;
+#[cfg(test)]
+mod samples;
 mod source;
 pub(crate) mod status;
 mod supervisor;

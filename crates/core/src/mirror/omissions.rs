@@ -174,3 +174,56 @@ pub(super) async fn accept(
     at_most(known + items.len(), ACCEPTED_MAX, "accepted items")?;
     ledger::record(core, cluster, name, Section::Accepted, ledger::added(items.to_vec())).await
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn omission(severity: Severity, topic: &str, item: &str) -> Omission {
+        let (kind, description) = ("ACLs".to_owned(), "it is left out".to_owned());
+        Omission { severity, kind, topic: topic.into(), description, item: item.into() }
+    }
+
+    #[test]
+    fn only_unaccepted_items_of_the_chosen_topics_need_consent() {
+        let orders = ["orders".to_owned()];
+        for (why, severity, topic, chosen, is_refused) in [
+            ("the chosen topic", Severity::Consent, "orders", &orders[..], true),
+            ("the whole mirror", Severity::Consent, "", &orders, true),
+            ("all topics are chosen", Severity::Consent, "other", &[], true),
+            ("another topic", Severity::Consent, "other", &orders, false),
+            ("a difference", Severity::Difference, "orders", &orders, false),
+        ] {
+            let result = require_consent(&[omission(severity, topic, "acl:a")], chosen);
+            assert_eq!(result.is_err(), is_refused, "{why}");
+        }
+    }
+
+    #[test]
+    fn an_accepted_item_becomes_a_note_and_an_open_one_is_quoted_for_a_shell() {
+        let mut ledger = Ledger::default();
+        for item in ["group:a", "group:it's"] {
+            let json = ledger::to_json(&omission(Severity::Consent, "", item));
+            ledger.apply(Section::LeftOut, &[(item.to_owned(), Some(json))]);
+        }
+        ledger.apply(Section::Accepted, &ledger::added(["group:a".to_owned()]));
+        let all = Omission::all(&ledger);
+        assert_eq!(Vec::from_iter(all.iter().map(Omission::is_problem)), [false, true]);
+        let message = require_consent(&all, &[]).unwrap_err().message;
+        assert!(message.ends_with(r"pass --accept 'group:it'\''s'"), "{message}");
+    }
+
+    #[test]
+    fn an_item_has_a_known_type_and_a_name() {
+        let long = format!("acl:{}", "x".repeat(ITEM_BYTES_MAX));
+        for (item, is_valid) in [
+            ("group:a:b", true),
+            ("group:", false),
+            ("group", false),
+            ("topic:a", false),
+            (&long, false),
+        ] {
+            assert_eq!(check_items(&[item.to_owned()]).is_ok(), is_valid, "{item}");
+        }
+    }
+}

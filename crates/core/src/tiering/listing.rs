@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use tidelog_raft::Partition;
 use tidelog_remote::{Folder, ObjectKind};
 use tidelog_state::archive::{ObjectId, Origin, Row};
+use tidelog_state::partition::WriteState;
 use tidelog_types::{Offset, Term};
 
 use super::store::{Context, concurrently};
@@ -46,7 +47,12 @@ pub(super) fn unreferenced<'a>(
                             && if is_own {
                                 is_orphaned(partition, id).await?
                             } else {
-                                is_unrestored(partition, id)
+                                let log_start = partition.watermarks().progress.log_start;
+                                is_unrestored(
+                                    Offset(id.number),
+                                    log_start,
+                                    &partition.write_state(),
+                                )
                             };
                         found.insert(Unreferenced {
                             kind,
@@ -84,13 +90,11 @@ pub(super) fn best_at(rows: &[Row], offset: Offset) -> Option<Row> {
         .copied()
 }
 
-/// Whether a predecessor's data object reaches beyond what was restored from it, because that cluster
+/// Whether a predecessor's data object that ends at `end` reaches beyond what was restored from it, because that cluster
 /// was still running.
-fn is_unrestored(partition: &Partition, id: ObjectId) -> bool {
-    let end = Offset(id.number);
-    let writes = partition.write_state();
+fn is_unrestored(end: Offset, log_start: Offset, writes: &WriteState) -> bool {
     let is_in_gap = writes.gaps.iter().any(|gap| gap.start < end && end < gap.end);
-    end > partition.watermarks().progress.log_start && (is_in_gap || end > writes.handover.start)
+    end > log_start && (is_in_gap || end > writes.handover.start)
 }
 
 /// The committed manifest, and all objects that it names.
@@ -107,4 +111,43 @@ pub(super) async fn referenced(
             .await?;
     let rows = manifest.rows.iter().chain(paged.iter().flatten());
     Ok(rows.map(|row| row.id).chain(archive.manifest.map(|(id, _)| id)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use tidelog_state::archive::{Extent, RowKind};
+    use tidelog_state::metadata::ClusterId;
+    use tidelog_types::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn an_object_with_records_that_no_restore_has_taken_is_kept() {
+        let mut writes = WriteState::default();
+        writes.gaps = [Offset(10)..Offset(50), Offset(100)..Offset(200)].into_iter().collect();
+        writes.handover = Offset(100)..Offset(200);
+        for (why, end, log_start, expected) in [
+            ("it was restored", 100, 0, false),
+            ("it was uploaded after the restore", 101, 0, true),
+            ("it has outgrown the gap", 300, 0, true),
+            ("an earlier restore left it out", 11, 0, true),
+            ("retention has passed it", 101, 101, false),
+        ] {
+            assert_eq!(is_unrestored(Offset(end), Offset(log_start), &writes), expected, "{why}");
+        }
+    }
+
+    #[test]
+    fn the_latest_leaders_object_wins_and_then_the_longest() {
+        let row = |term, end| {
+            let mut extent = Extent::empty(Offset(0));
+            extent.end = Offset(end);
+            let origin = Origin::new(ClusterId(1), TopicId(2));
+            Row::new(origin, ObjectId::new(end, Term(term), 0), RowKind::Data, 1, &[extent])
+        };
+        let rows = [row(1, 30), row(2, 20), row(2, 10)];
+        for (offset, expected) in [(5, Some(rows[1])), (20, Some(rows[0])), (30, None)] {
+            assert_eq!(best_at(&rows, Offset(offset)), expected, "offset {offset}");
+        }
+    }
 }

@@ -116,3 +116,37 @@ fn advance(
     let earlier = known.filter(|known| known.end <= end && report.pending_bytes > 0);
     Some(RecoveryPoint::new(end, earlier.map_or(time, |earlier| earlier.complete_to.max(time))))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_claims_no_more_than_a_leader_has_confirmed() {
+        let point = |end, time| Some(RecoveryPoint::new(Offset(end), Timestamp(time)));
+        let report = |manifest_end, complete_time_ms, pending_bytes| {
+            Some(RemotePartition {
+                manifest_end,
+                complete_time_ms,
+                pending_bytes,
+                ..Default::default()
+            })
+        };
+        let failing = RemotePartition { problem: "access denied".into(), ..Default::default() };
+        for (why, known, report, expected) in [
+            ("no leader", point(10, 5), None, point(10, 5)),
+            ("an upload", point(10, 5), report(20, Some(8), 0), point(20, 8)),
+            (
+                "a new leader knows an older time",
+                point(10, 5),
+                report(10, Some(3), 1),
+                point(10, 5),
+            ),
+            ("the archive has shrunk", point(10, 5), report(7, Some(3), 1), point(7, 3)),
+            ("no manifest is due yet", None, report(0, None, 0), None),
+            ("the first upload fails", None, Some(failing), point(0, 0)),
+        ] {
+            assert_eq!(advance(known, report.as_ref()), expected, "{why}");
+        }
+    }
+}

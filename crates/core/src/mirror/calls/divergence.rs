@@ -182,3 +182,68 @@ fn records_from(partition: &MirrorPartition, start: i64) -> OffsetRange {
     let start = start.max(partition.log.unwrap_or_default().start);
     OffsetRange { start, end: partition.records_end.max(start) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::samples::{partition, promoted, topic};
+
+    fn pair<'a>(local: &'a MirrorTopic, copy: &'a MirrorTopic) -> Pair<'a> {
+        Pair { id: TopicId(1), local, copy, configs: &[] }
+    }
+
+    #[test]
+    fn a_former_source_follows_only_a_copy_whose_offsets_do_not_collide_with_its_own() {
+        for (why, local, copy, conflict) in [
+            ("everything was copied", 0..100, vec![promoted(0, 100..100)], None),
+            ("its last records are in the gap", 0..150, vec![promoted(0, 100..1_100)], None),
+            ("it ends with the gap", 0..1_100, vec![promoted(0, 100..1_100)], None),
+            (
+                "it has outgrown the gap",
+                0..1_101,
+                vec![promoted(0, 100..1_100)],
+                Some("ends at offset 1101"),
+            ),
+            (
+                "a write after a promotion",
+                0..101,
+                vec![promoted(0, 100..100)],
+                Some("from offset 100 on"),
+            ),
+            ("a partition was added", 0..0, vec![], Some("has no partition 0")),
+            (
+                "the copy has trimmed the gap",
+                0..150,
+                vec![promoted(1_100, 100..1_100)],
+                Some("log start has passed"),
+            ),
+        ] {
+            let (local, copy) = (topic([partition(local)]), topic(copy));
+            match (pair(&local, &copy).offset_conflict(), conflict) {
+                (Some(found), Some(expected)) => {
+                    assert!(found.contains(expected), "{why}: {found}")
+                }
+                (found, expected) => assert_eq!(found.as_deref(), expected, "{why}"),
+            }
+        }
+    }
+
+    #[test]
+    fn records_that_only_one_cluster_has_are_found() {
+        for (why, local, copy, own_records, lacks_history) in [
+            ("equal logs", 0..100, promoted(0, 100..100), None, false),
+            ("uncopied records", 0..150, promoted(0, 100..1_100), Some(vec![150]), false),
+            ("the copy has deleted more", 0..100, promoted(40, 100..100), Some(vec![40]), false),
+            ("this cluster has deleted more", 40..100, promoted(0, 100..100), None, true),
+            ("both are empty", 100..100, promoted(100, 100..100), None, false),
+        ] {
+            let (local, copy) = (topic([partition(local)]), topic([copy]));
+            let pair = pair(&local, &copy);
+            assert_eq!(
+                (pair.own_records(), pair.lacks_history()),
+                (own_records, lacks_history),
+                "{why}"
+            );
+        }
+    }
+}

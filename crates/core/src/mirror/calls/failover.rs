@@ -131,3 +131,23 @@ async fn rewind_groups(
     };
     Ok(ahead.into_iter().map(line).collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use tidelog_proto::v1::MirrorPartition;
+
+    use super::*;
+    use crate::mirror::samples::{partition, range, topic};
+
+    #[test]
+    fn a_failover_names_a_stopped_copy_and_each_range_that_was_never_copied() {
+        let lossy = MirrorPartition { lost: Some(range(10..20)), ..partition(0..100) };
+        let mut topic = topic([partition(0..100), lossy]);
+        let lost =
+            "orders/1 lacks offsets 10 to 19, which the source deleted before they were copied";
+        assert_eq!(Vec::from_iter(losses(&topic)), [lost]);
+        (topic.state, topic.problem) = (status::STOPPED.into(), "partition 0".into());
+        let stopped = "the copy of topic orders had stopped in partition 0";
+        assert_eq!(Vec::from_iter(losses(&topic)), [stopped, lost]);
+    }
+}

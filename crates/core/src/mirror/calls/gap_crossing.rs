@@ -49,11 +49,9 @@ fn plan(topic: &MirrorTopic, offsets: &[v1::GroupOffset]) -> Vec<OffsetCommit> {
     let moved = Vec::from_iter(offsets.iter().filter_map(|offset| {
         let partition = topic.partitions.get(offset.partition as usize)?;
         let committed = offset.committed.as_ref()?;
-        Some(commit(
-            partition,
-            beyond_gap(partition, committed.offset)?,
-            committed.metadata.clone(),
-        ))
+        let end = beyond_gap(partition, committed.offset)?;
+        assert!(end > committed.offset, "crossing a gap never moves a group back");
+        Some(commit(partition, end, committed.metadata.clone()))
     }));
     if moved.is_empty() {
         return moved;
@@ -73,4 +71,43 @@ fn plan(topic: &MirrorTopic, offsets: &[v1::GroupOffset]) -> Vec<OffsetCommit> {
 fn beyond_gap(partition: &MirrorPartition, offset: i64) -> Option<i64> {
     let gap = partition.handover.filter(|gap| gap.start < gap.end && partition.revision > 0)?;
     (gap.start.min(partition.records_end)..gap.end).contains(&offset).then_some(gap.end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::samples::{partition, promoted, topic};
+
+    #[test]
+    fn a_group_crosses_the_gap_only_if_it_has_read_every_record_before_it() {
+        let failed_over = promoted(0, 100..1_100);
+        let ends_with_marker = MirrorPartition { records_end: 99, ..failed_over.clone() };
+        for (why, partition, offset, expected) in [
+            ("one record is unread", &failed_over, 99, None),
+            ("at the start of the gap", &failed_over, 100, Some(1_100)),
+            ("inside the gap", &failed_over, 1_099, Some(1_100)),
+            ("already across", &failed_over, 1_100, None),
+            ("only a marker is unread", &ends_with_marker, 99, Some(1_100)),
+            ("a planned promotion has no gap", &promoted(0, 100..100), 100, None),
+            ("still a copy", &partition(0..100), 100, None),
+        ] {
+            assert_eq!(beyond_gap(partition, offset), expected, "{why}");
+        }
+    }
+
+    #[test]
+    fn partitions_that_a_group_has_not_seen_get_their_starts_before_it_crosses() {
+        let topic = topic([promoted(0, 100..1_100), promoted(7, 50..1_050), promoted(9, 9..1_009)]);
+        for (offset, expected) in
+            [(99, vec![]), (100, vec![(1, 7, ""), (2, 1_009, ""), (0, 1_100, "kept")])]
+        {
+            let committed =
+                v1::CommittedOffset { offset, metadata: "kept".into(), ..Default::default() };
+            let offsets = [v1::GroupOffset { committed: Some(committed), ..Default::default() }];
+            let commits = plan(&topic, &offsets);
+            let commits =
+                commits.iter().map(|commit| (commit.partition, commit.offset, &*commit.metadata));
+            assert_eq!(Vec::from_iter(commits), expected, "from offset {offset}");
+        }
+    }
 }

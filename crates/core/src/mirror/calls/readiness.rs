@@ -99,3 +99,23 @@ fn only_at_source(topic: &str, partition: usize) -> Omission {
         item: String::new(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::samples::{partition, promoted};
+
+    #[test]
+    fn lag_is_measured_from_the_end_of_the_copied_records() {
+        let reported = MirrorPartition { lag_records: 5, ..promoted(0, 100..1_100) };
+        for (why, partition, source_end, expected) in [
+            ("behind", &partition(0..100), 130, 30),
+            ("the source has lost records", &partition(0..100), 90, 0),
+            ("no leader", &MirrorPartition::default(), 130, 130),
+            ("the gap is not copied records", &reported, 130, 30),
+            ("the source has rejoined", &reported, 1_100, 5),
+        ] {
+            assert_eq!(lag(partition, Offset(source_end)), expected, "{why}");
+        }
+    }
+}

@@ -47,6 +47,7 @@ impl Observation {
             self.caught_up = reached.or(self.caught_up).or(Some(time));
             self.goal.get_or_insert((end, time));
         }
+        assert!(self.goal.is_none_or(|(goal, _)| goal > copied), "a goal lies ahead of the copy");
         self.held_at =
             unchanged_since(self.held_at, stable).filter(|_| stable <= copied && copied < end);
         match self.held_at.filter(|(_, since)| since.elapsed() >= OPEN_TRANSACTION_GRACE) {
@@ -60,4 +61,42 @@ impl Observation {
 
 fn unchanged_since(known: Option<(Offset, Instant)>, now: Offset) -> Option<(Offset, Instant)> {
     known.filter(|(offset, _)| *offset == now).or_else(|| Some((now, Instant::now())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_is_as_complete_as_the_last_end_that_it_has_reached() {
+        let mut observation = Observation::default();
+        for (why, time, copied, end, caught_up) in [
+            ("the copy begins", 1, 0, 100, 1),
+            ("still short of the first end", 2, 90, 200, 1),
+            ("the first end is reached", 3, 150, 300, 1),
+            ("short of the end at time 3", 4, 299, 400, 1),
+            ("that end is reached, although the copy lags", 5, 300, 500, 3),
+            ("caught up", 6, 500, 500, 6),
+            ("behind again", 7, 500, 600, 6),
+        ] {
+            observation.record(Offset(copied), Offset(end), Offset(end), Timestamp(time));
+            assert_eq!(observation.caught_up, Some(Timestamp(caught_up)), "{why}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_transaction_that_stays_open_is_a_problem() {
+        let mut observation = Observation::default();
+        for (why, copied, stable, is_problem) in [
+            ("it has just opened", 10, 10, false),
+            ("the next one has just opened", 20, 20, false),
+            ("it has stayed open", 20, 20, true),
+            ("the copy has records to fetch first", 20, 50, false),
+            ("it has not held the copy back before", 50, 50, false),
+        ] {
+            observation.record(Offset(copied), Offset(stable), Offset(100), Timestamp(0));
+            assert_eq!(observation.problem.is_some(), is_problem, "{why}");
+            tokio::time::advance(OPEN_TRANSACTION_GRACE).await;
+        }
+    }
 }

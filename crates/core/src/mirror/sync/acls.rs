@@ -208,3 +208,72 @@ fn matches_in_kafka(acl: &Acl) -> bool {
         && (acl.host == WILDCARD
             || acl.host.parse().is_ok_and(|address| as_in_java(address) == acl.host))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn grant(principal: &str, operation: AclOperation, name: &str) -> Acl {
+        let prefix = name.strip_suffix('~');
+        let pattern = prefix.map_or(PatternType::Literal, |_| PatternType::Prefixed);
+        Acl::allow(principal, operation, ResourceType::Topic, prefix.unwrap_or(name))
+            .with_pattern_type(pattern)
+    }
+
+    #[test]
+    fn a_rule_is_narrowed_to_exactly_the_topics_that_it_covers() {
+        let topics = ["audit", "orders", "orders-eu", "other"].map(String::from).into();
+        for (name, expected) in [
+            ("*", &["audit", "orders", "orders-eu", "other"][..]),
+            ("orders~", &["orders", "orders-eu"]),
+            ("orders", &["orders"]),
+            ("order", &[]),
+        ] {
+            let literal = expected.iter().map(|name| grant("User:a", AclOperation::Read, name));
+            assert_eq!(
+                narrow(&grant("User:a", AclOperation::Read, name), &topics),
+                Vec::from_iter(literal),
+                "{name}"
+            );
+        }
+        let of_groups = Acl::allow("User:a", AclOperation::Read, ResourceType::Group, "*");
+        assert_eq!(narrow(&of_groups, &topics), []);
+    }
+
+    #[test]
+    fn a_denial_restricts_each_grant_that_a_request_could_also_match() {
+        use AclOperation::{All, Describe, Read, Write};
+        let allowed = grant("User:a", Write, "orders~");
+        for (why, denied, expected) in [
+            ("a topic under the prefix", grant("User:a", Write, "orders-eu"), true),
+            ("a shorter prefix", grant("User:a", Write, "or~"), true),
+            ("all operations", grant("User:a", All, "*"), true),
+            ("an implied operation", grant("User:a", Describe, "orders"), true),
+            ("a group that the user may be in", grant("Group:ops", Write, "orders"), true),
+            ("another operation", grant("User:a", Read, "orders"), false),
+            ("another user", grant("User:b", Write, "orders"), false),
+            ("another topic", grant("User:a", Write, "audit"), false),
+        ] {
+            assert_eq!(
+                restricts(&denied.with_permission(Permission::Deny), &allowed),
+                expected,
+                "{why}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_rule_that_kafka_would_never_match_is_recognized() {
+        for (principal, host, expected) in [
+            ("User:a", "*", true),
+            ("User:a", "10.0.0.1", true),
+            ("User:a", "0:0:0:0:0:0:0:1", true),
+            ("User:a", "::1", false),
+            ("User:a", "10.0.0.0/8", false),
+            ("Group:ops", "*", false),
+        ] {
+            let acl = grant(principal, AclOperation::Read, "orders").with_host(host);
+            assert_eq!(matches_in_kafka(&acl), expected, "{principal} at {host}");
+        }
+    }
+}

@@ -108,3 +108,61 @@ fn canonical(spec: &ConfigSpec, text: &str) -> Option<String> {
         _ => spec.canonical(text),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tidelog_state::metadata::{ConfigScope, Machine};
+
+    use super::*;
+
+    const DEFAULT: i8 = 5;
+
+    fn defaults() -> Vec<ScopedConfig> {
+        Machine::new().scoped_configs(ConfigScope::Cluster).unwrap()
+    }
+
+    #[test]
+    fn a_copy_gets_the_effective_configs_and_reports_those_without_effect() {
+        let local = defaults();
+        for (name, value, config_source, set, lacks) in [
+            ("retention.ms", "1000", DEFAULT, Some("1000"), None),
+            ("cleanup.policy", "delete", DEFAULT, None, None),
+            ("cleanup.policy", "delete", SET_ON_TOPIC, Some("delete"), None),
+            ("cleanup.policy", "delete, compact", DEFAULT, Some("compact,delete"), None),
+            ("segment.bytes", "5000000", DEFAULT, None, None),
+            ("segment.bytes", "5000000", SET_ON_TOPIC, Some("5000000"), None),
+            ("retention.ms", "soon", DEFAULT, None, Some("retention.ms=soon")),
+            ("vendor.option", "1", DEFAULT, None, None),
+            ("vendor.option", "1", SET_ON_TOPIC, None, Some("vendor.option")),
+        ] {
+            let source = SourceConfig {
+                name: name.into(),
+                value: Some(value.into()),
+                config_source,
+                ..Default::default()
+            };
+            let mut lacking = BTreeSet::new();
+            let changes = differences(&[source], &local, &mut lacking);
+            let found =
+                (changes.first().map(|(_, value)| &**value), lacking.first().map(|name| &**name));
+            assert_eq!(found, (set, lacks), "{name}={value} from {config_source}");
+        }
+    }
+
+    #[test]
+    fn a_shorter_retention_and_any_new_cleanup_policy_may_remove_records() {
+        let mut local = defaults();
+        let retention = local.iter_mut().find(|config| config.spec.name() == "retention.ms");
+        retention.unwrap().topic = Some("1000".into());
+        for (name, value, expected) in [
+            ("retention.ms", "999", true),
+            ("retention.ms", "1000", false),
+            ("retention.ms", "-1", false),
+            ("retention.bytes", "1000000", true),
+            ("cleanup.policy", "compact", true),
+            ("max.message.bytes", "1", false),
+        ] {
+            assert_eq!(may_remove_more(&local, name, value), expected, "{name}={value}");
+        }
+    }
+}

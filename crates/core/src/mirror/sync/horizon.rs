@@ -114,3 +114,44 @@ pub(super) async fn logs(link: &Link, layout: &Layout) -> Logs {
     };
     topics.into_iter().filter(is_same).map(logs).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn horizon(topic: &str, ends: &[Option<u64>]) -> Horizon {
+        Horizon([(topic.to_owned(), ends.iter().map(|end| end.map(Offset)).collect())].into())
+    }
+
+    #[test]
+    fn a_topic_lags_until_every_partition_is_known_to_have_reached_its_end() {
+        let logs = Logs::from([("a".to_owned(), vec![Some(Offset(0)..Offset(10)), None])]);
+        for (why, topic, ends, is_lagging) in [
+            ("reached", "a", &[Some(10)][..], false),
+            ("one record short", "a", &[Some(11)], true),
+            ("the source's end is unknown", "a", &[None], true),
+            ("the copy has no leader", "a", &[Some(10), Some(1)], true),
+            ("there is nothing to copy", "a", &[Some(10), Some(0)], false),
+            ("the topic has no copy yet", "b", &[Some(1)], true),
+        ] {
+            assert_eq!(horizon(topic, ends).lagging(&logs), is_lagging.then_some(topic), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_later_horizon_replaces_only_the_ends_that_cannot_be_reached() {
+        for (why, earlier, later, expected) in [
+            ("the source has grown", &[Some(5)][..], &[Some(9), Some(1)][..], &[Some(5)][..]),
+            ("the end was unknown", &[None], &[Some(9)], &[Some(9)]),
+            ("the end is unknown now", &[Some(5)], &[None], &[Some(5)]),
+            ("the topic was recreated", &[Some(5), Some(5)], &[Some(2)], &[Some(2)]),
+        ] {
+            let mut repaired = horizon("a", earlier);
+            repaired.repair(&horizon("a", later));
+            assert_eq!(repaired.0, horizon("a", expected).0, "{why}");
+        }
+        let mut deleted = horizon("a", &[Some(5)]);
+        deleted.repair(&Horizon::default());
+        assert_eq!(deleted.lagging(&Logs::new()), None);
+    }
+}

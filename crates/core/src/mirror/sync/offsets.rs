@@ -117,3 +117,28 @@ pub(super) async fn send(
     }
     Ok(response)
 }
+
+#[cfg(test)]
+mod tests {
+    use tidelog_types::Offset;
+
+    use super::*;
+
+    #[test]
+    fn a_copied_offset_never_exceeds_the_copy_and_only_a_periodic_pass_may_skip_one() {
+        let logs = Logs::from([("a".to_owned(), vec![Some(Offset(5)..Offset(10)), None])]);
+        for (why, partition, offset, pass, expected) in [
+            ("within the copy", 0, 7, Pass::Final, Some(vec![7])),
+            ("beyond the copy", 0, 70, Pass::Final, Some(vec![10])),
+            ("no leader for now", 1, 7, Pass::Periodic, Some(vec![])),
+            ("no leader at the promotion", 1, 7, Pass::Final, None),
+            ("a partition without a copy", 2, 7, Pass::Final, Some(vec![])),
+        ] {
+            let source =
+                Offsets::from([("a".to_owned(), [(partition, (offset, String::new()))].into())]);
+            let limited = within(&source, &logs, pass).ok();
+            let offsets = limited.map(|all| Vec::from_iter(all.iter().map(|copied| copied.offset)));
+            assert_eq!(offsets, expected, "{why}");
+        }
+    }
+}

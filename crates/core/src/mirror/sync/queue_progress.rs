@@ -173,3 +173,41 @@ fn outline(checkpoint: &QueueCheckpoint) -> impl PartialEq + use<> {
         Vec::from_iter(checkpoint.lanes.iter().map(|lane| (lane.priority, lane.next_offset)));
     (checkpoint.next_offset, unfinished, lanes)
 }
+
+#[cfg(test)]
+mod tests {
+    use tidelog_proto::v1::{QueueLane, UnfinishedRecord};
+
+    use super::*;
+
+    /// The cursor, the unfinished records and the positions of the lanes.
+    fn checkpoint(next_offset: i64, unfinished: &[i64], lanes: &[i64]) -> QueueCheckpoint {
+        QueueCheckpoint {
+            next_offset,
+            unfinished: unfinished
+                .iter()
+                .map(|&offset| UnfinishedRecord { offset, ..Default::default() })
+                .collect(),
+            lanes: lanes
+                .iter()
+                .map(|&next_offset| QueueLane { next_offset, ..Default::default() })
+                .collect(),
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_names_only_records_that_the_copy_has() {
+        for (why, source, expected) in [
+            ("all are copied", checkpoint(15, &[10, 14], &[12]), checkpoint(15, &[10, 14], &[12])),
+            (
+                "ahead of the copy",
+                checkpoint(30, &[19, 20], &[19, 20]),
+                checkpoint(20, &[19], &[19]),
+            ),
+            ("some are deleted", checkpoint(15, &[9, 10], &[3]), checkpoint(15, &[10], &[10])),
+            ("all are deleted", checkpoint(5, &[4], &[3]), checkpoint(10, &[], &[])),
+        ] {
+            assert_eq!(within(source, &(Offset(10)..Offset(20))), expected, "{why}");
+        }
+    }
+}

@@ -174,3 +174,33 @@ fn safe_offsets(topic: &MirrorTopic, safe: &BTreeMap<u32, i64>) -> Vec<CopiedOff
     });
     offsets.collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mirror::samples::{partition, promoted, topic};
+
+    #[test]
+    fn a_group_is_rewound_only_to_a_record_that_the_copy_has() {
+        for (why, partition, safe, expected) in [
+            ("a safe offset", promoted(10, 100..1_100), Some(50), Some((50, 1_100))),
+            ("no safe offset", promoted(10, 100..1_100), None, Some((10, 1_100))),
+            ("its record was deleted", promoted(10, 100..1_100), Some(5), Some((10, 1_100))),
+            ("nothing to repeat", promoted(10, 100..1_100), Some(100), None),
+            ("a preview of a running copy", partition(10..100), Some(50), Some((50, 100))),
+        ] {
+            let safe = BTreeMap::from_iter(safe.map(|offset| (0, offset)));
+            let offsets = safe_offsets(&topic([partition]), &safe);
+            assert_eq!(offsets.first().map(|to| (to.offset, to.writable_from)), expected, "{why}");
+        }
+    }
+
+    #[test]
+    fn safe_offsets_move_existing_entries_and_add_none() {
+        let mut ledger = Ledger::default();
+        ledger.apply(Section::Rewinds, &[(key("a", "job"), Some(r#"{"0":1}"#.into()))]);
+        let offsets = ["a", "b"].map(|topic| (topic.to_owned(), [(0, (7, String::new()))].into()));
+        let safe = ["job", "other"].map(|group| (group.to_owned(), Offsets::from(offsets.clone())));
+        assert_eq!(advanced(&ledger, &safe.into()), [(key("a", "job"), Some(r#"{"0":7}"#.into()))]);
+    }
+}

@@ -157,7 +157,9 @@ fn refuse_losses(losses: &[String], are_accepted: bool) -> Result<(), Error> {
 fn plan(topics: &[TopicPreview], keeps_expired: bool) -> RestorePlan {
     let mut plan = RestorePlan::default();
     for topic in topics.iter().filter(|topic| topic.summary.is_tiered) {
-        plan.ends.insert(topic.id, topic.ends());
+        let ends = topic.ends();
+        assert_eq!(ends.len(), topic.summary.partitions as usize, "the plan has every partition");
+        plan.ends.insert(topic.id, ends);
         plan.read_only
             .extend((keeps_expired && topic.summary.expiring_bytes > 0).then_some(topic.id));
     }

@@ -107,7 +107,8 @@ impl Leader<'_> {
             let _memory = self.cx.core.tiering.objects.acquire().await;
             let mut object = ObjectBuilder::new(offsets.start);
             while !object.is_full() && object.end() < offsets.end {
-                let block = self.read_block(object.end()..offsets.end).await?;
+                let start = object.end();
+                let block = self.read_block(start..offsets.end).await?;
                 object = self
                     .cx
                     .core
@@ -118,6 +119,7 @@ impl Leader<'_> {
                     })
                     .await
                     .map_err(failed)?;
+                assert!(object.end() > start, "each block adds offsets to the object");
             }
             self.cx
                 .bucket

@@ -33,21 +33,36 @@ impl Archived {
         partition: PartitionId,
     ) -> BoxFuture<'_, Result<Self, StoreError>> {
         async move {
-let Some(origin) = origin else { return Ok(Self::default()) };
-let folder = |kind| Folder::partition(origin, partition, kind);
-let newest = cx.bucket.ids(&folder(ObjectKind::Manifest)).await?.pop().map(|(id, _)| id);
-let (manifest, backup) = match newest {
-Some(id) => cx.bucket.manifest(&folder(ObjectKind::Manifest), id).await.map_err(with_advice)?,
-None => Default::default(),
-};
-let listed = cx.bucket.ids(&folder(ObjectKind::Data)).await?;
-let later = listed.iter().filter(|(id, _)| id.number > manifest.end().0 && Some(id.term) >= newest.map(|newest| newest.term));
-let rows = concurrently(later.map(|listed| cx.bucket.row_from_footer(origin, partition, *listed)));
-let rows = rows.await.map_err(with_advice)?;
-let mut found = Self { manifest, backup, has_manifest: newest.is_some(), listed: [(origin, listed)].into() };
-found.continue_with(rows).map_err(|hole| failed(format_args!("{} has no object with offset {hole}, but later ones: delete those, or else the earlier ones and the manifests", folder(ObjectKind::Data))))?;
-Ok(found)
-}.boxed()
+            let Some(origin) = origin else { return Ok(Self::default()) };
+            let folder = |kind| Folder::partition(origin, partition, kind);
+            let newest =
+                cx.bucket.ids(&folder(ObjectKind::Manifest)).await?.pop().map(|(id, _)| id);
+            let (manifest, backup) = match newest {
+                Some(id) => cx
+                    .bucket
+                    .manifest(&folder(ObjectKind::Manifest), id)
+                    .await
+                    .map_err(with_advice)?,
+                None => Default::default(),
+            };
+            let listed = cx.bucket.ids(&folder(ObjectKind::Data)).await?;
+            let later = listed.iter().filter(|(id, _)| {
+                id.number > manifest.end().0 && Some(id.term) >= newest.map(|newest| newest.term)
+            });
+            let rows = concurrently(
+                later.map(|listed| cx.bucket.row_from_footer(origin, partition, *listed)),
+            );
+            let rows = rows.await.map_err(with_advice)?;
+            let mut found = Self {
+                manifest,
+                backup,
+                has_manifest: newest.is_some(),
+                listed: [(origin, listed)].into(),
+            };
+            found.continue_with(rows).map_err(|offset| hole(&folder(ObjectKind::Data), offset))?;
+            Ok(found)
+        }
+        .boxed()
     }
 
     /// The end of the records, unless the store has nothing of the partition.
@@ -129,6 +144,13 @@ pub(in crate::tiering) fn shortfall(
         ),
         None => "the store has no manifest of the partition".to_owned(),
     })
+}
+
+fn hole(folder: &Folder, offset: Offset) -> StoreError {
+    failed(format_args!(
+        "{folder} has no object with offset {offset}, but later ones: delete those, or else the \
+         earlier ones and the manifests"
+    ))
 }
 
 #[cfg(test)]

@@ -129,12 +129,9 @@ fn limited(
     let offsets = group.offsets().filter_map(|(&(topic, partition), committed)| {
         let report = survey.leader(RaftGroupId::new(topic, partition))?;
         let [restored, log] = [report.remote?, report.local?].map(Range::<Offset>::from);
-        let limit = earlier.as_ref().map(|earlier| {
-            earlier
-                .get(&(topic, partition))
-                .map_or(restored.start, |offset| restored.start.max(*offset))
-        });
-        let offset = limit.map_or(committed.offset, |limit| committed.offset.min(limit));
+        let rewound = earlier.as_ref().map(|earlier| earlier.get(&(topic, partition)).copied());
+        let offset = rewind_to(committed.offset, rewound, restored.start);
+        assert!(offset <= committed.offset, "a rewind skips no record");
         // A mirror must not lower what a client has committed on the copy.
         let is_own = mirrors.copying(topic).is_some() && committed.leader_epoch != COPIED;
         Some(OffsetChange {
@@ -153,6 +150,12 @@ fn limited(
     offsets.collect()
 }
 
+/// Lowers an offset to its value at the time of a rewind. `earlier` is `None` without a rewind, and
+/// `Some(None)` if the group had no offset then.
+fn rewind_to(committed: Offset, earlier: Option<Option<Offset>>, start: Offset) -> Offset {
+    earlier.map_or(committed, |earlier| committed.min(start.max(earlier.unwrap_or(start))))
+}
+
 async fn send(cluster: &Cluster, command: Command) -> Result<(), StoreError> {
     let request = RestoreOffsetsRequest { command: command.encode().into() };
     let coordinator = cluster
@@ -160,4 +163,27 @@ async fn send(cluster: &Cluster, command: Command) -> Result<(), StoreError> {
         .ok_or_else(|| failed("the coordinators do not exist yet"))?;
     let call = LeaderCall::new(cluster, coordinator, TO_COORDINATOR, Instant::now() + TIMEOUT);
     call.send_or(&request, || store(cluster, &request)).await.map(drop).map_err(call_failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rewind_never_raises_an_offset_or_lowers_it_to_a_deleted_record() {
+        for (why, committed, earlier, expected) in [
+            ("no rewind", 50, None, 50),
+            ("an earlier offset", 50, Some(Some(30)), 30),
+            ("the group has moved back since", 20, Some(Some(30)), 20),
+            ("its record was deleted", 50, Some(Some(5)), 10),
+            ("the group is newer", 50, Some(None), 10),
+        ] {
+            let earlier = earlier.map(|offset| offset.map(Offset));
+            assert_eq!(
+                rewind_to(Offset(committed), earlier, Offset(10)),
+                Offset(expected),
+                "{why}"
+            );
+        }
+    }
 }

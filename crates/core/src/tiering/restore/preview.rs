@@ -252,3 +252,59 @@ fn shorten(mut lines: Vec<String>) -> Vec<String> {
     }
     lines
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(losses: &[Option<&str>]) -> TopicPreview {
+        let partition = |loss: &Option<&str>| PartitionPreview {
+            start: Offset(0),
+            end: Some(Offset(10)),
+            queues_revision: 1,
+            bytes: 100,
+            expiring_bytes: 0,
+            last_append: None,
+            complete_to: Timestamp(5),
+            loss: loss.map(str::to_owned),
+        };
+        let summary = RestoredTopic { name: "orders".into(), ..Default::default() };
+        TopicPreview { id: TopicId(1), summary, partitions: losses.iter().map(partition).collect() }
+    }
+
+    fn cluster(topic: TopicPreview) -> ClusterPreview {
+        ClusterPreview {
+            metadata: Machine::new(),
+            metadata_time: Timestamp(5),
+            last_upload: Timestamp(5),
+            coordinators: Vec::new(),
+            topics: vec![topic],
+            losses: Vec::from_iter(missing_offsets(0, 1)),
+        }
+    }
+
+    #[test]
+    fn losses_name_their_partitions_and_say_when_the_list_is_cut() {
+        let offsets = "the store has the committed offsets of 0 of 1 coordinators";
+        assert_eq!(cluster(topic(&[None, Some("a hole")])).losses(), [offsets, "orders/1: a hole"]);
+        let many = cluster(topic(&[Some("a hole"); 2 * LOSSES_MAX])).losses();
+        assert_eq!(
+            (&*many[0], &many[LOSSES_MAX..]),
+            (offsets, &["further losses are not listed".to_owned()][..])
+        );
+    }
+
+    #[test]
+    fn the_fingerprint_changes_with_each_upload_but_not_with_the_time() {
+        let changed = |change: fn(&mut ClusterPreview)| {
+            let mut preview = cluster(topic(&[None]));
+            let before = preview.fingerprint();
+            change(&mut preview);
+            preview.fingerprint() != before
+        };
+        assert!(changed(|preview| preview.metadata_time.0 += 1));
+        assert!(changed(|preview| preview.topics[0].partitions[0].end = Some(Offset(11))));
+        assert!(changed(|preview| preview.topics[0].partitions[0].queues_revision += 1));
+        assert!(!changed(|preview| preview.topics[0].partitions[0].complete_to.0 += 1));
+    }
+}
