@@ -63,8 +63,9 @@ mod tests {
     use super::*;
 
     /// For each key, at least one of these is valid and not the default.
-    const SAMPLES: [&str; 16] = [
+    const SAMPLES: [&str; 17] = [
         "16",
+        "17",
         "20000",
         "true",
         "false",
