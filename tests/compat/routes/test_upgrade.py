@@ -1,4 +1,4 @@
-"""Routes and messages from a release whose bindings and alternate exchanges have no user.
+"""Routes and messages from a release, whose bindings and alternate exchanges may have no user.
 
 `TIDELOG_E2E_RELEASED` names the binary of that release, which must have queues and mirrors.
 """
@@ -21,6 +21,8 @@ pytestmark = [
 ]
 
 SHOP = Topology("shop")
+# From this feature level on, routes record their user.
+ROUTES_LEVEL = 23
 
 
 @pytest.fixture
@@ -42,8 +44,12 @@ def test_stored_routes_keep_delivering_and_can_get_a_user(old, pytestconfig):
     SHOP.declare(old.new_user(owner_of("shop"), name="app"))
     old.restart(pytestconfig.getoption("binary"))
     assert SHOP.send(old, "upgraded")
+    had_users = old.admin.query("cluster info")["feature_level"] >= ROUTES_LEVEL
     old.admin.run("cluster finalize-upgrade -y")
     assert SHOP.send(old, "finalized")
+    if had_users:
+        SHOP.check_belongs_to(old, old.log_in("app"))
+        return
     without_user = {route["source"] for route in old.routes("--no-user")}
     assert without_user == {SHOP.front, SHOP.middle, SHOP.back}
 
