@@ -191,11 +191,27 @@ async fn a_replica_with_a_corrupt_active_segment_is_quarantined_and_repaired() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_cannot_replicate_its_active_segment_is_quarantined() {
     let (mut cluster, mut count) = written().await;
+    let leader = loop {
+        count += 1;
+        if let Some(leader) = fail_reads_for_a_follower(&mut cluster, count).await {
+            break leader;
+        }
+    };
+    cluster.quarantine(leader).await;
+    for id in cluster.ids() {
+        assert_eq!(cluster.read(id, Offset(count as u64)).await, records(count), "on node {id}");
+    }
+    goes_on(&cluster, count).await;
+}
+
+/// Writes record number `count` without one follower, and fails the leader's read of it when that follower
+/// returns. Returns the leader once it asks for its quarantine. On a busy machine, an election may come
+/// first and let another node serve the follower.
+async fn fail_reads_for_a_follower(cluster: &mut Cluster, count: usize) -> Option<NodeId> {
     let leader = cluster.leader().await;
     let follower = cluster.ids().into_iter().find(|id| *id != leader).unwrap();
     cluster.kill(follower).await;
-    cluster.produce(count as i32, &[record(count)]).await;
-    count += 1;
+    cluster.produce(count as i32 - 1, &[record(count - 1)]).await;
     // Empty the cache, so that the leader reads the follower's missing entries from disk.
     let others = cluster.ids();
     for id in &others {
@@ -205,23 +221,26 @@ async fn a_leader_that_cannot_replicate_its_active_segment_is_quarantined() {
         cluster.restart(id).await;
     }
     let leader = cluster.leader().await;
-    let last = segments(&cluster, leader).pop().unwrap().to_string_lossy().into_owned();
+    let last = segments(cluster, leader).pop().unwrap().to_string_lossy().into_owned();
     let mut outs = cluster.running[&leader].node.quarantine_requests().unwrap();
-    disk(&cluster, leader).fail(Fault {
+    disk(cluster, leader).fail(Fault {
         action: Action::Read,
         path: last,
         after: 0,
         times: u64::MAX,
     });
     cluster.restart(follower).await;
-    let out = timeout(TIMEOUT, outs.recv()).await.unwrap().unwrap();
-    assert_eq!(out.group, cluster.group);
-    disk(&cluster, leader).heal();
-    cluster.quarantine(leader).await;
-    for id in cluster.ids() {
-        assert_eq!(cluster.read(id, Offset(count as u64)).await, records(count), "on node {id}");
+    let out = tokio::select! {
+        biased;
+        out = outs.recv() => out,
+        _ = cluster.read(follower, Offset(count as u64)) => None,
+    };
+    disk(cluster, leader).heal();
+    match &out {
+        Some(out) => assert_eq!(out.group, cluster.group),
+        None => assert_ne!(cluster.leader().await, leader, "the leader has not read its log"),
     }
-    goes_on(&cluster, count).await;
+    out.map(|_| leader)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
