@@ -37,9 +37,12 @@ impl Sections {
         for key in keys {
             let name = format!("{prefix}{}", key.name);
             let (section, short) = name.rsplit_once('.').unwrap_or(("", &name));
-            let is_in_used_section = !is_in_config(section)
-                && short != "client_auth"
-                && set.iter().any(|other| other.starts_with(&format!("{section}.")));
+            let is_in_section = |other: &String| {
+                other.starts_with(&format!("{section}."))
+                    || section == "kafka" && other == "listener.kafka.bind"
+            };
+            let is_in_used_section =
+                !is_in_config(section) && short != "client_auth" && set.iter().any(is_in_section);
             if (is_in_config(&name) || is_set(&key) || is_in_used_section)
                 && !(key.show)(values).is_empty()
             {
@@ -63,13 +66,14 @@ mod tests {
     use super::*;
 
     /// For each key, at least one of these is valid and not the default.
-    const SAMPLES: [&str; 17] = [
+    const SAMPLES: [&str; 18] = [
         "16",
         "17",
         "20000",
         "true",
         "false",
         "1s",
+        "7s",
         "1GiB",
         "h:1",
         "1@h:1",
@@ -95,6 +99,13 @@ mod tests {
     fn the_defaults_are_printed_as_the_first_release_printed_them() {
         let config = Config { data_dir: "d".into(), ..Config::default() };
         assert_eq!(parse(&print(&config.clone().into())), parse(&config.print()));
+    }
+
+    #[test]
+    fn the_kafka_section_is_printed_if_its_listener_is_on() {
+        let mut settings = Settings::default();
+        settings.kafka.bind = "h:1".parse().ok();
+        assert_eq!(parse(&print(&settings))["kafka"]["default_partitions"], 1.into());
     }
 
     #[test]
