@@ -8,7 +8,7 @@
 //! ledgers of mirrors, and folder 19 a metadata snapshot in the tagged layout.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test
-//! --workspace --test e2e formats` adds a new directory. Never modify an existing one.
+//! --workspace --test e2e formats` adds a new directory. Never modify a released one.
 
 mod backup;
 mod events;

@@ -5,7 +5,7 @@
 ///
 /// ```text
 /// struct TopicId(_);
-/// struct Leaving { node, released; 1 => deadline needs TAGGED_FIELDS };
+/// struct Lease { owner, until; 1 => renewals needs TAGGED_FIELDS };
 /// enum Start { 0 => Earliest, 1 => Latest, 2 => Time(time), 3 => Between { from, to } };
 /// ```
 ///
