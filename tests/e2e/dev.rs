@@ -130,7 +130,7 @@ async fn kafka_clients_find_every_broker_at_the_printed_addresses() {
 
     let table =
         run_with(&["cluster", "brokers", "-b", &dev.addresses()[0]], b"").succeeded().stdout;
-    let shown: Vec<&str> = table.lines().filter_map(|line| line.rsplit('\t').next()).collect();
+    let shown: Vec<&str> = table.lines().filter_map(|line| line.rsplit('\t').nth(3)).collect();
     assert_eq!(shown[shown.len() - 3..], printed, "{table}");
 }
 

@@ -232,6 +232,7 @@ async fn outage(stage: &Stage, id: u32) -> (Value, Value) {
 #[tokio::test(flavor = "multi_thread")]
 async fn health_says_what_becomes_of_a_dead_brokers_replicas() {
     let mut stage = Stage::ready().await;
+    cluster(&stage, &["config", "--set", "replicas.rebuild_after=0"]).succeeded();
     stage.cluster.broker_mut(3).kill().unwrap();
     // The plan skips a partition until its first leader has been reported.
     until("no other broker can have its replicas", async || {

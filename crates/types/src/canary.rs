@@ -133,11 +133,14 @@ pub enum Canary {
     LogStartTrusted,
     /// A broker writes a copy of a partition without reserving its disk space.
     CopyNotReserved,
+    /// The planner ignores how full a new replica's disk is.
+    #[doc(hidden)]
+    MovesWithoutRoom,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 59] = [
+    pub const ALL: [Self; 60] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -197,6 +200,7 @@ impl Canary {
         Self::SnapshotWithoutRecords,
         Self::LogStartTrusted,
         Self::CopyNotReserved,
+        Self::MovesWithoutRoom,
     ];
 
     /// Finds a bug by name, ignoring case.

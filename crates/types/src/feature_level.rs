@@ -80,6 +80,8 @@ impl FeatureLevel {
     pub const FAILOVERS: Self = Self(25);
     /// Commands and snapshots may have tagged fields, and the metadata snapshot has their layout.
     pub const TAGGED_FIELDS: Self = Self(26);
+    /// The metadata holds the cluster's settings, and why each partition moves.
+    pub const BALANCER: Self = Self(26);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -236,9 +238,9 @@ pub const FEATURES: [Feature; 26] = [
         allows: "mirrors that remember what they copied and left out, and failovers that skip schema ids and rewind groups",
     },
     Feature {
-        level: FeatureLevel::TAGGED_FIELDS,
-        name: "tagged-fields",
-        allows: "stored formats that can gain fields without a new version",
+        level: FeatureLevel::BALANCER,
+        name: "balancer",
+        allows: "cluster settings, and a controller that balances and heals the cluster",
     },
 ];
 

@@ -54,6 +54,7 @@ pub mod batch;
 #[doc(hidden)]
 pub mod canary;
 mod deprecated;
+mod disk_usage;
 mod durability;
 mod error_code;
 pub mod event;
@@ -79,6 +80,8 @@ pub mod user;
 
 #[allow(deprecated, reason = "re-exports a former name")]
 pub use deprecated::GroupId;
+#[doc(hidden)]
+pub use disk_usage::DiskUsage;
 pub use durability::Durability;
 pub use error_code::{ErrorCode, Kind};
 pub use feature_level::{FEATURES, Feature, FeatureLevel, FeatureLevels};

@@ -65,8 +65,12 @@ def unknown_topic(request, status=Code.NOT_FOUND):
 
 
 CASES = {
+    "AdminService.AlterClusterSettings": Case(
+        {"settings": [{"name": "nonsense", "value": "1"}]}, Code.INVALID_ARGUMENT, "INVALID_CONFIG"
+    ),
     "AdminService.AlterConfigs": unknown_topic({"topics": [TOPIC]}, Code.OK),
     "AdminService.CanStop": invalid({"broker_id": 9}),
+    "AdminService.CancelRebalance": invalid({"timeout_ms": 2**31}),
     "AdminService.ClusterHealth": EMPTY_REQUEST,
     "AdminService.CreatePartitions": unknown_topic(
         {"topics": [{**TOPIC, "partitions": 2}]}, Code.OK
@@ -75,6 +79,8 @@ CASES = {
         {"topics": [{"name": "a b"}]}, Code.OK, "INVALID_TOPIC_EXCEPTION"
     ),
     "AdminService.DeleteTopics": unknown_topic({"topics": ["missing"]}, Code.OK),
+    "AdminService.DescribeBalancer": EMPTY_REQUEST,
+    "AdminService.DescribeClusterSettings": EMPTY_REQUEST,
     "AdminService.DescribeConfiguration": EMPTY_REQUEST,
     "AdminService.DescribePartitionRaft": unknown_topic({"partitions": [TOPIC]}, Code.OK),
     "AdminService.DescribeReplicas": EMPTY_REQUEST,

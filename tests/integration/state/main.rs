@@ -4,6 +4,7 @@
 
 mod archives;
 mod assign;
+mod balancer;
 mod bytes;
 mod dice;
 mod events;

@@ -15,8 +15,10 @@ use crate::cluster::ANY_BROKER;
 pub struct Rebalance {
     /// The partitions whose replicas or preferred leader change. At most 1,000 are listed.
     pub moves: Vec<PlannedMove>,
-    /// The load of each broker that can receive replicas, ordered by broker id.
+    /// The load of each live broker that is not draining, ordered by broker id.
     pub loads: Vec<PlannedLoad>,
+    /// One line for each goal that the plan does not meet.
+    pub warnings: Vec<String>,
 }
 
 /// The planned reassignment of one partition.
@@ -57,7 +59,7 @@ impl Admin {
     ///
     /// # Errors
     /// If the broker does not exist, too few brokers would remain for a partition's replication
-    /// factor, or no broker can serve the request.
+    /// factor, the others lack room for a live broker's replicas, or no broker can serve the request.
     pub async fn drain_broker(&self, broker: BrokerId) -> Result<u32, Error> {
         self.drain(broker, false).await
     }
@@ -93,9 +95,9 @@ impl Admin {
     }
 
     /// Rebalances replicas across the live brokers that are not draining, and returns the plan. The
-    /// plan first evens out the number of replicas per broker, as far as rack awareness allows. It
-    /// then evens out disk usage, and finally preferred leaders. The moves run in the background,
-    /// as with [`Admin::move_partitions`].
+    /// plan first relieves full disks and spreads each partition over the racks. It then evens out
+    /// each topic's replicas, the disk usage and the preferred leaders. The moves run in the
+    /// background, as with [`Admin::move_partitions`].
     ///
     /// # Errors
     /// If no broker can serve the request.
@@ -124,7 +126,11 @@ impl Admin {
             log_bytes: (load.log_bytes_before, load.log_bytes),
             leaders: (load.leaders_before, load.leaders),
         });
-        Ok(Rebalance { moves: moves.collect::<Result<_, _>>()?, loads: loads.collect() })
+        Ok(Rebalance {
+            moves: moves.collect::<Result<_, _>>()?,
+            loads: loads.collect(),
+            warnings: response.warnings,
+        })
     }
 }
 

@@ -51,6 +51,13 @@ pub struct BrokerDescription {
     pub address: String,
     /// All of the broker's listeners.
     pub listeners: Vec<Listener>,
+    /// The bytes in use on the broker's disk, also by other programs. `None` if the broker is down or
+    /// too old to report them, or if the caller may not describe the cluster.
+    pub disk_used_bytes: Option<u64>,
+    /// The bytes that the broker may still write to its disk. `None` in the same cases.
+    pub disk_free_bytes: Option<u64>,
+    /// Whether the broker is a voter of the metadata Raft group, if that is known.
+    pub is_voter: Option<bool>,
 }
 
 /// The software that a broker runs.
@@ -108,6 +115,9 @@ impl From<v1::Broker> for BrokerDescription {
             software: broker.software.map(BrokerSoftware::from),
             address: broker.address,
             listeners: listeners.collect(),
+            disk_used_bytes: broker.disk_used_bytes,
+            disk_free_bytes: broker.disk_free_bytes,
+            is_voter: broker.is_voter,
         }
     }
 }

@@ -7,6 +7,7 @@
 //! them to the controller (the leader of the metadata Raft group). Methods that take an `address`
 //! contact only that broker. Methods named `check_*` or `plan_*` are dry runs.
 
+mod balancer;
 mod brokers;
 mod cluster;
 mod connections;
@@ -42,6 +43,7 @@ use tidelog_types::{TopicName, TopicPartition};
 use tokio::time::{Instant, sleep};
 use tonic::{Response, Status};
 
+pub use balancer::{BalancerStatus, ClusterSetting, ReplicaCopy};
 pub use brokers::{PlannedLoad, PlannedMove, Rebalance};
 pub use cluster::{BrokerDescription, BrokerSoftware, ClusterDescription, Listener};
 pub use connections::{ClientConnection, ConnectionConsumer, ConnectionList};

@@ -24,7 +24,7 @@ use crate::cluster::connections::Peers;
 use crate::cluster::view::View;
 use crate::cluster::{Cluster, Phase, connectivity};
 use crate::config::{Config, HostPort};
-use crate::controller::{drainer, voters};
+use crate::controller::{balancer, voters};
 use crate::core::Core;
 use crate::endpoint::Endpoint;
 use crate::identity::Identity;
@@ -115,8 +115,8 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(leaders::shed_leadership(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(reassignment::follow(Arc::clone(&cluster))));
     tasks.spawn(never_fails(connectivity::log_changes(Arc::clone(&cluster))));
-    tasks.spawn(never_fails(voters::follow(Arc::clone(&cluster))));
-    tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config.clone())));
+    tasks.spawn(never_fails(voters::follow(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(balancer::follow(Arc::clone(&core), Arc::clone(&cluster))));
     tasks
         .spawn(never_fails(groups::coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(groups::coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));

@@ -102,6 +102,12 @@ calls! {
     /// Verifies the checksums of this broker's replica.
     scrub_partition(ScrubPartitionRequest) -> ScrubPartitionResponse
         = Self::handle_scrub_partition, Scrub;
+    /// Returns the cluster's settings.
+    describe_cluster_settings(DescribeClusterSettingsRequest) -> DescribeClusterSettingsResponse
+        = Self::handle_describe_cluster_settings, Admin;
+    /// Returns the moves in progress and the balancer's unmet goals.
+    describe_balancer(DescribeBalancerRequest) -> DescribeBalancerResponse
+        = Self::handle_describe_balancer, Admin;
     /// Returns this broker's configuration.
     describe_configuration(DescribeConfigurationRequest) -> DescribeConfigurationResponse
         = Self::handle_describe_configuration;
@@ -141,6 +147,12 @@ calls! {
     /// Spreads replicas evenly over the brokers.
     rebalance_partitions(RebalancePartitionsRequest) -> RebalancePartitionsResponse
         = Self::handle_rebalance_partitions, Admin;
+    /// Reverts the moves that are not necessary.
+    cancel_rebalance(CancelRebalanceRequest) -> CancelRebalanceResponse
+        = Self::handle_cancel_rebalance, Admin;
+    /// Changes the cluster's settings.
+    alter_cluster_settings(AlterClusterSettingsRequest) -> AlterClusterSettingsResponse
+        = Self::handle_alter_cluster_settings, Admin;
     /// Starts or cancels moving all replicas off a broker.
     drain_broker(DrainBrokerRequest) -> DrainBrokerResponse = Self::handle_drain_broker, Admin;
     /// Removes a drained broker.

@@ -9,8 +9,10 @@
 //! | `route` | calls the leader of a Raft group, and retries |
 //! | `forward`, `connections` | send one request to another broker |
 //! | `survey` | sends one request to all brokers |
+//! | `capacity` | finds the brokers with room for replicas |
 //! | `connectivity`, `down_brokers` | track the brokers that are down |
 
+pub(crate) mod capacity;
 pub(crate) mod connections;
 pub(crate) mod connectivity;
 pub(crate) mod down_brokers;
@@ -48,6 +50,7 @@ use self::hosted::{Hosted, Replica, ReplicaState};
 use self::producer_ids::ProducerIds;
 pub(crate) use self::propose::{rejected, unexpected};
 use self::view::View;
+use crate::controller::balancer::Report;
 use crate::endpoint::{Endpoint, ListenerId};
 use crate::identity::{FIRST_INCARNATION, Identity};
 use crate::{Core, LimitLog};
@@ -83,6 +86,8 @@ pub(crate) struct Cluster {
     pub(crate) reopen: Notify,
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
     pub(crate) down_brokers: Opaque<watch::Sender<Option<DownBrokers>>>,
+    /// The result of the balancer's last review. `None` unless this broker is the controller.
+    pub(crate) balancer: Opaque<watch::Sender<Option<Arc<Report>>>>,
     /// For each copy that this broker has led: the offset below which its source has confirmed a policy.
     pub(crate) cleanable:
         std::sync::Mutex<BTreeMap<RaftGroupId, (Offset, Option<CompactionPolicy>)>>,
@@ -124,6 +129,7 @@ impl Cluster {
             hosted: Opaque::default(),
             reopen: Notify::new(),
             down_brokers: Opaque::new(watch::Sender::new(None)),
+            balancer: Opaque::new(watch::Sender::new(None)),
             down_since: watch::Sender::default(),
             peers: Opaque::new(peers),
             producer_ids: Opaque::default(),

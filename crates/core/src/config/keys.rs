@@ -374,7 +374,7 @@ keys! {
     "storage.scrub_rate_max": ByteSize = storage.scrub_rate_max in "0B" to "10GiB";
     "The maximum read rate of the background corruption check (scrubbing), in bytes per second. 0 disables the check, so corruption is detected only when the data is read."
     "storage.compact_rate_max": ByteSize = storage.compact_rate_max in "0B" to "10GiB";
-    "The maximum read rate of log compaction, in bytes per second. 0 disables compaction. If the rate is too low, compacted topics keep many superseded records. If it is too high, producers and consumers see more latency."
+    "The maximum read rate of log compaction, in bytes per second. 0 disables compaction. If the rate is too low, compacted topics keep many superseded records. If it is too high, producers and consumers see more latency. The [cluster setting](balancing.md#settings) of the same name replaces it."
     "storage.compact_keys": ByteSize = storage.compact_keys in "1MiB" to "16GiB";
     "The memory for the table of record keys that log compaction builds, including overhead. Keys that do not fit are sorted in a temporary file in the partition's directory. A higher value uses more memory."
     "journal.partitions_min": u32 = journal.partitions_min in "0" to "1000000";
@@ -382,7 +382,7 @@ keys! {
     "replicas.move_rate_max": ByteSize = replicas.move_rate_max in "0B" to "10GiB";
     "The maximum rate at which this broker sends data to new replicas, in bytes per second, or 0 for no limit. If this is below the produce rate, new replicas never catch up and reassignments never finish. If it is too high, producers and consumers see more latency."
     "replicas.rebuild_after": Span = replicas.rebuild_after in "0ms" to "365d";
-    "How long a broker may be down before its replicas are rebuilt on other brokers. `0ms` disables rebuilding. If this is too short, a slow restart moves all of the broker's replicas."
+    "How long a broker may be down before its replicas are rebuilt on other brokers. With `0ms`, that is 15 minutes if the balancer is on, and otherwise never. If this is too short, a slow restart moves all of the broker's replicas. The [cluster setting](balancing.md#settings) of the same name replaces it."
     "transactions.timeout_max": Span = transactions.timeout_max in "1s" to "7d";
     "The longest transaction timeout that a producer may ask for, like Kafka's `transaction.max.timeout.ms`. If a producer disappears, its open transaction holds back read-committed consumers for up to its timeout."
     "replicas.respread_after": Span = respread.after in "0ms" to "365d";

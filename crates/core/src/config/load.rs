@@ -104,6 +104,9 @@ impl Loading {
                 toml::Value::Table(section) if is_section(&name) => {
                     self.read_table(place, &format!("{name}."), section)?;
                 }
+                toml::Value::Array(list) if list.len() > 1 && takes_one_value(&name) => {
+                    return Err(wrong(format!("{name} takes one value, not a list")));
+                }
                 _ => {
                     let text = as_text(value).unwrap_or_default();
                     self.put(&name, &text, &value.to_string()).map_err(wrong)?;
@@ -169,6 +172,12 @@ fn is_section(name: &str) -> bool {
         || KEYS
             .iter()
             .any(|key| key.name.strip_prefix(name).is_some_and(|rest| rest.starts_with('.')))
+}
+
+fn takes_one_value(name: &str) -> bool {
+    let in_network = || keys::find_in_network(name).map(|(_, key)| key.kind);
+    let kind = keys::find(name).map(|key| key.kind).or_else(in_network);
+    kind.is_some_and(|kind| !kind.starts_with("list of"))
 }
 
 /// Converts a TOML value to the text form that its environment variable would have.
@@ -306,6 +315,14 @@ mod tests {
             let error =
                 read(MINIMAL, &[(&format!("TIDELOG_LISTENER_KAFKA_{key}"), value)]).unwrap_err();
             assert!(error.contains(problem), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_list_is_refused_where_a_key_takes_one_value() {
+        for key in ["data_dir", "rack", "log.level", "network.outside.kafka.bind"] {
+            let problem = read(&format!("{key} = ['a', 'b']"), &[]).unwrap_err();
+            assert!(problem.ends_with(&format!("{key} takes one value, not a list")), "{problem}");
         }
     }
 

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
-use tidelog_state::metadata::Machine;
+use tidelog_state::metadata::{BalancerMode, Machine};
 use tidelog_types::NodeId;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use super::balancer::Policy;
+use crate::Core;
 use crate::cluster::Cluster;
 use crate::replicas::reassignment::format_ids;
 
@@ -36,17 +38,17 @@ struct Candidate {
     /// Whether the broker has registered its addresses.
     is_registered: bool,
     is_live: bool,
-    /// Whether the broker is being drained.
+    /// Whether the broker is being drained, or is lost.
     is_draining: bool,
 }
 
 /// Maintains the metadata Raft group's membership until the broker stops.
-pub(crate) async fn follow(cluster: Arc<Cluster>) {
+pub(crate) async fn follow(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut changes = cluster.machine_changes();
     let mut is_changing = false;
     loop {
         changes.borrow_and_update();
-        is_changing = step(&cluster, is_changing).await;
+        is_changing = step(&core, &cluster, is_changing).await;
         if is_changing {
             sleep(STEP_PAUSE).await;
             continue;
@@ -62,7 +64,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
 
 /// Takes one step towards the desired voters and learners of the metadata Raft group, if this
 /// broker is the controller. Returns whether more steps may follow.
-async fn step(cluster: &Cluster, is_changing: bool) -> bool {
+async fn step(core: &Core, cluster: &Cluster, is_changing: bool) -> bool {
     let now = *cluster.metadata.leadership().borrow();
     let machine = cluster.machine();
     if now.role != Role::Leader || !now.ready || machine.cluster().is_none() {
@@ -72,7 +74,7 @@ async fn step(cluster: &Cluster, is_changing: bool) -> bool {
     let status = cluster.metadata.raft_status();
     let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect();
     let learners: BTreeSet<NodeId> = status.learners.iter().copied().collect();
-    let target = target_with_replacements(candidates(cluster, &machine), &voters);
+    let target = target_with_replacements(candidates(core, cluster, &machine), &voters);
     if target == (Target { voters, learners }) {
         if is_changing {
             let (voters, learners) = (format_ids(&target.voters), format_ids(&target.learners));
@@ -96,14 +98,17 @@ async fn step(cluster: &Cluster, is_changing: bool) -> bool {
     true
 }
 
-fn candidates(cluster: &Cluster, machine: &Machine) -> Vec<Candidate> {
+fn candidates(core: &Core, cluster: &Cluster, machine: &Machine) -> Vec<Candidate> {
+    let policy = Policy::new(machine, &core.config);
+    let lost = cluster.down_brokers.borrow().as_ref().map(|down| policy.lost(machine, down));
+    let lost = lost.filter(|_| policy.mode == BalancerMode::On).unwrap_or_default();
     let live = cluster.node.live();
     let candidate = |broker: &tidelog_state::metadata::Broker| Candidate {
         node: broker.node(),
         rack: broker.rack.clone(),
         is_registered: !broker.addresses.is_empty(),
         is_live: live.contains(&broker.node()),
-        is_draining: broker.is_draining,
+        is_draining: broker.is_draining || lost.contains(&broker.id),
     };
     machine.brokers().map(candidate).collect()
 }

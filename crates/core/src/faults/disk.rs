@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use tidelog_log::disk::{Disk, File, Open};
+use tidelog_log::disk::{Disk, File, Measurement, Open};
 use tidelog_types::failpoint::{self, Phase};
 
 use super::Faults;
@@ -89,6 +89,10 @@ impl Disk for FaultyDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         self.disk.free_bytes(dir)
+    }
+
+    fn measure(&self, dir: &Path) -> io::Result<Measurement> {
+        self.disk.measure(dir)
     }
 }
 

@@ -86,6 +86,12 @@ pub(super) fn show_node(page: &mut Page, core: &Core, cluster: &Cluster) {
     if let Some(free) = cluster.node.free_bytes() {
         page.one(&m::DISK_FREE_BYTES, free);
     }
+    if let Some(disk) = cluster.disks().get(&cluster.me.broker) {
+        page.one(&m::DISK_TOTAL_BYTES, disk.total);
+    }
+    let balancer = cluster.balancer.borrow().clone().unwrap_or_default();
+    page.one(&m::MOVES_STUCK, balancer.stuck_moves);
+    page.one(&m::BALANCER_GOALS_UNMET, balancer.unmet_goals);
 }
 
 /// One sample for each error code that has occurred.

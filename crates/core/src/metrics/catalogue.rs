@@ -170,6 +170,8 @@ families! {
         ELECTIONS_WON: Counter "tidelog_elections_won_total" [], "Elections won by replicas on this broker.";
         LEADER_CHANGES: Counter "tidelog_leader_changes_total" [], "Changes of leader or leader epoch seen by replicas on this broker.";
         HANDED_BACK: Counter "tidelog_leaderships_handed_back_total" [], "Automatic leadership transfers to a preferred or healthier replica.";
+        MOVES_STUCK: Gauge "tidelog_moves_stuck" [], "New replicas whose copy is held up. Only the controller counts them.";
+        BALANCER_GOALS_UNMET: Gauge "tidelog_balancer_goals_unmet" [], "Goals that the balancer cannot meet, which cluster health names. Only the controller counts them.";
         CONTROLLER: Gauge "tidelog_controller" [], "1 if this broker is the metadata leader and has a quorum.";
     }
     "Disk" {
@@ -177,6 +179,7 @@ families! {
         FDATASYNC_SECONDS: Histogram "tidelog_fdatasync_seconds" [], "Latency of file and directory syncs.";
         SYNCED_BYTES: Counter "tidelog_synced_bytes_total" [], "Bytes that this broker has written and synced to disk.";
         DISK_FREE_BYTES: Gauge "tidelog_disk_free_bytes" [], "Free bytes on the disk of data_dir.";
+        DISK_TOTAL_BYTES: Gauge "tidelog_disk_total_bytes" [], "Used and free bytes on the disk of data_dir.";
         DISK_FREE_MIN_BYTES: Gauge "tidelog_disk_free_min_bytes" [], "The free space below which the broker rejects records: storage.free_min.";
         LOW_ON_SPACE: Gauge "tidelog_low_on_space" [], "1 while free disk space is below storage.free_min.";
         SCRUBBED_BYTES: Counter "tidelog_scrubbed_bytes_total" [], "Bytes read by the background check for corruption (scrubbing).";

@@ -3,8 +3,9 @@
 
 use tidelog_proto::v1::{
     DescribeReplicasRequest, DescribeReplicasResponse, DrainBrokerRequest, DrainBrokerResponse,
-    Error, HostedReplica, RemoveBrokerRequest, RemoveBrokerResponse,
+    Error, RemoveBrokerRequest, RemoveBrokerResponse,
 };
+use tidelog_state::metadata::plan::{Obstacle, Shortfall, plan_evacuation};
 use tidelog_state::metadata::{Command, Outcome, Partition, PartitionMove};
 use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, TopicId};
 use tokio::time::Instant;
@@ -13,7 +14,8 @@ use tracing::info;
 use crate::Session;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, unexpected};
-use crate::request::{admin_deadline, invalid};
+use crate::controller::balancer::describe_shortfall;
+use crate::request::{admin_deadline, invalid, task_failed};
 
 impl Session {
     pub(crate) async fn handle_drain_broker(
@@ -25,6 +27,7 @@ impl Session {
         let cluster = self.core.cluster()?;
         let (broker, draining) = (BrokerId(request.broker_id), !request.cancel);
         if draining {
+            self.check_room_for_drain(&cluster, broker).await?;
             shrink_coordinators(&cluster, broker, deadline).await?;
         }
         let command = Command::DrainBroker { broker, draining };
@@ -38,6 +41,31 @@ impl Session {
             }
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// Refuses to drain a live broker whose replicas do not fit on the others. A dead broker's replicas are
+    /// rebuilt as far as they fit.
+    async fn check_room_for_drain(&self, cluster: &Cluster, broker: BrokerId) -> Result<(), Error> {
+        let stays = cluster.machine().broker(broker).is_some_and(|known| !known.is_draining);
+        if !stays || !cluster.disks().contains_key(&broker) {
+            return Ok(());
+        }
+        let mut facts = cluster.survey_replicas().await.facts;
+        let command = Command::DrainBroker { broker, draining: true };
+        // The state machine explains why it rejects a drain.
+        let Ok((_, machine)) = cluster.machine().preview(&command, self.core.now()) else {
+            return Ok(());
+        };
+        facts.takers.extend(facts.live.iter().filter(|id| !facts.disks.contains_key(id)));
+        let refusal = self.core.env.blocking(move || {
+            let shortfalls = plan_evacuation(&machine, &facts).shortfalls;
+            let lacks_room = |it: &&Shortfall| it.obstacle == Obstacle::Room;
+            shortfalls.iter().find(lacks_room).map(|it| describe_shortfall(&machine, it))
+        });
+        refusal.await.map_err(task_failed)?.map_or(Ok(()), |refusal| {
+            let message = format!("cannot drain broker {broker}: {refusal}");
+            Err(Error::new(ErrorCode::InvalidReplicaAssignment, message))
+        })
     }
 
     pub(crate) async fn handle_remove_broker(
@@ -74,13 +102,7 @@ impl Session {
     ) -> Result<DescribeReplicasResponse, Error> {
         self.authorize(Operation::Describe, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
-        let hosted = cluster.hosted.all().into_iter().map(|replica| HostedReplica {
-            topic: replica.topic.to_string(),
-            partition: replica.group.partition.0,
-            log_bytes: replica.log_bytes(),
-            out_of_service: replica.is_out_of_service(),
-        });
-        let replicas = hosted.collect();
+        let replicas = cluster.hosted_replicas();
         Ok(DescribeReplicasResponse { broker_id: self.core.config.broker().0, replicas })
     }
 }

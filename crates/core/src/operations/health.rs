@@ -116,6 +116,7 @@ struct Problems {
     remote_warnings: Vec<String>,
     limit_warnings: Vec<String>,
     storage_warnings: Vec<String>,
+    balancer_warnings: Vec<String>,
     opening: Vec<String>,
 }
 
@@ -135,6 +136,7 @@ impl Problems {
             remote_warnings: availability.remote_warnings.clone(),
             limit_warnings: availability.limit_warnings.clone(),
             storage_warnings: availability.storage_warnings.clone(),
+            balancer_warnings: availability.balancer_warnings.clone(),
             opening: availability.opening.clone(),
             ..self
         }
@@ -234,7 +236,8 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         remote_warnings: problems.remote_warnings,
         limit_warnings: problems.limit_warnings,
         storage_warnings: problems.storage_warnings,
-        placement_warnings: super::placement::warnings(cluster),
+        placement_warnings: [super::placement::warnings(cluster), problems.balancer_warnings]
+            .concat(),
         ..ClusterHealthResponse::default()
     }
 }

@@ -1,6 +1,7 @@
 //! The operators' calls: brokers, replica placement, health, upgrades and recovery.
 
 mod brokers;
+mod cluster_settings;
 pub(crate) mod connections;
 mod features;
 pub(crate) mod health;

@@ -1,6 +1,7 @@
 //! `MovePartitions`: reassigns the replicas of partitions to other brokers.
 
 use tidelog_proto::v1::{Error, MovePartitionsItem, MovePartitionsRequest, MovePartitionsResponse};
+use tidelog_state::metadata::plan::check_room;
 use tidelog_state::metadata::{Command, Outcome, PartitionMove};
 use tidelog_types::BrokerId;
 use tracing::info;
@@ -8,7 +9,7 @@ use tracing::info;
 use crate::auth::{Operation, Resource};
 use crate::cluster::rejected;
 use crate::cluster::{Cluster, unexpected};
-use crate::request::{admin_deadline, at_most};
+use crate::request::{admin_deadline, at_most, task_failed};
 use crate::{Session, limits};
 
 impl Session {
@@ -24,7 +25,7 @@ impl Session {
         for item in &request.items {
             moves.push(self.partition_move(&cluster, item).await?);
         }
-        let command = Command::MovePartitions { moves };
+        let command = Command::MovePartitions { moves: self.check_room(&cluster, moves).await? };
         let outcome = if request.validate_only {
             cluster.catch_up(deadline).await?;
             cluster.machine().dry_run(&command, self.core.now()).map_err(rejected)?
@@ -41,6 +42,27 @@ impl Session {
             }
         }
         Ok(MovePartitionsResponse { changed })
+    }
+
+    /// Returns the moves unless one would take a broker below its reserve.
+    async fn check_room(
+        &self,
+        cluster: &Cluster,
+        moves: Vec<PartitionMove>,
+    ) -> Result<Vec<PartitionMove>, Error> {
+        let (machine, disks) = (cluster.machine(), cluster.disks());
+        let copies = |one: &PartitionMove| {
+            let is_new =
+                |id| machine.partition(one.group).is_some_and(|it| !it.replicas.contains(id));
+            one.replicas.iter().any(|id| is_new(id) && disks.contains_key(id))
+        };
+        if !moves.iter().any(copies) {
+            return Ok(moves);
+        }
+        let facts = cluster.survey_replicas().await.facts;
+        let checked =
+            self.core.env.blocking(move || check_room(&machine, &facts, &moves).map(|()| moves));
+        checked.await.map_err(task_failed)?.map_err(rejected)
     }
 
     async fn partition_move(

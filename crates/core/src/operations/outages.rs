@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tidelog_proto::v1::{ClusterHealthRequest, ClusterHealthResponse, DeadBroker, RebuiltOn};
-use tidelog_state::metadata::{RebuildForecast, forecast_rebuild};
+use tidelog_state::metadata::plan::{Facts, RebuildForecast, forecast};
 use tidelog_types::BrokerId;
 use tracing::debug;
 
 use crate::Session;
 use crate::cluster::Cluster;
 use crate::cluster::down_brokers::DownBrokers;
-use crate::controller::drainer::eligible_brokers;
+use crate::controller::balancer::Policy;
 
 /// How long to wait for the controller's response. It is short because health checks must also work
 /// when the cluster has no controller.
@@ -35,8 +35,8 @@ impl Session {
         }
         let down = cluster.down_brokers.borrow().clone();
         let (reported, rebuild_after_ms) = if let Some(down) = down {
-            let after = self.core.config.replicas.rebuild_after.0;
-            (outages(cluster, &dead, &down, after), Some(after.as_millis() as u64))
+            let policy = Policy::new(&cluster.machine(), &self.core.config);
+            (outages(cluster, &dead, &down, &policy), Some(policy.rebuild_after.as_millis() as u64))
         } else if self.may_forward() {
             let reported = ask_controller(cluster).await.unwrap_or_default();
             (reported.dead_brokers, reported.rebuild_after_ms)
@@ -67,16 +67,17 @@ fn outages(
     cluster: &Cluster,
     dead: &BTreeSet<BrokerId>,
     down: &DownBrokers,
-    rebuild_after: Duration,
+    policy: &Policy,
 ) -> Vec<DeadBroker> {
-    let (machine, live) = (cluster.machine(), cluster.live_brokers());
-    let takers = eligible_brokers(cluster, &machine, &live);
-    let outlooks = forecast_rebuild(&machine, dead, &live, &takers);
+    let machine = cluster.machine();
+    let bytes = cluster.balancer.borrow().as_ref().map(|report| report.bytes.clone());
+    let (lost, bytes) = (dead.clone(), bytes.unwrap_or_default());
+    let outlooks = forecast(&machine, &Facts { lost, bytes, ..cluster.local_facts(&machine) });
     let one = |(id, outlook): (BrokerId, RebuildForecast)| {
         let gone = down.down_for(id);
         let draining = machine.broker(id).is_some_and(|broker| broker.is_draining);
-        let left = gone.filter(|_| !rebuild_after.is_zero());
-        let left = left.map(|gone| rebuild_after.saturating_sub(gone));
+        let left = gone.filter(|_| policy.rebuilds(&machine, down, id));
+        let left = left.map(|gone| policy.rebuild_after.saturating_sub(gone));
         let left = if draining { Some(Duration::ZERO) } else { left };
         DeadBroker {
             broker_id: id.0,

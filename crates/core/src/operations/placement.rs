@@ -6,6 +6,7 @@ use tidelog_state::metadata::{Broker, Machine};
 use tidelog_types::{RaftGroupId, TopicId};
 
 use crate::cluster::Cluster;
+use crate::controller::balancer::mode_warning;
 use crate::endpoint::ListenerId;
 use crate::replicas::reassignment::format_ids;
 
@@ -33,7 +34,7 @@ pub(crate) fn rack_dependents<'a>(
     dependents
 }
 
-/// One line for each problem of the racks and the networks.
+/// One line for each problem of the racks, the networks and the balancer's mode.
 pub(super) fn warnings(cluster: &Cluster) -> Vec<String> {
     let machine = cluster.machine();
     let dependents = rack_dependents(cluster, &machine);
@@ -43,6 +44,7 @@ pub(super) fn warnings(cluster: &Cluster) -> Vec<String> {
         .into_iter()
         .chain(dependents)
         .chain(missing_networks(&machine))
+        .chain(mode_warning(&machine))
         .collect()
 }
 

@@ -1,27 +1,28 @@
-//! `RebalancePartitions`: collects replica sizes from all live brokers, plans reassignments and
-//! starts them.
+//! `RebalancePartitions`, `CancelRebalance` and `DescribeBalancer`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1::{
-    DescribeReplicasRequest, Error, PlannedLoad, PlannedMove, RebalancePartitionsRequest,
+    CancelRebalanceRequest, CancelRebalanceResponse, DescribeBalancerRequest,
+    DescribeBalancerResponse, Error, PlannedLoad, PlannedMove, RebalancePartitionsRequest,
     RebalancePartitionsResponse,
 };
-use tidelog_state::metadata::{Command, Load, Machine, PartitionMove, PlanInputs, rebalance};
-use tidelog_types::{BrokerId, PartitionId, RaftGroupId};
-use tracing::{info, warn};
+use tidelog_state::metadata::plan::{plan_rebalance, reverts};
+use tidelog_state::metadata::{Load, Machine, PartitionMove};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId};
+use tracing::info;
 
+use super::cluster_settings::MODES;
 use crate::auth::{Operation, Resource};
-use crate::cluster::Cluster;
-use crate::controller::drainer::eligible_brokers;
+use crate::cluster::rejected;
+use crate::controller::balancer::{describe_shortfall, start_moves};
 use crate::request::{admin_deadline, task_failed, topic_name};
 use crate::{Session, limits};
 
-/// How long another broker may take to list its replicas. If it takes longer, the rebalance is
-/// planned without that broker's replica sizes.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long the controller may take to describe the balancer.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Bytes = BTreeMap<RaftGroupId, u64>;
 
@@ -34,31 +35,68 @@ impl Session {
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         cluster.catch_up(deadline).await?;
-        let bytes = bytes_of_partitions(&cluster).await;
+        let facts = cluster.survey_replicas().await.facts;
         let machine = cluster.machine();
-        let takers = eligible_brokers(&cluster, &machine, &cluster.live_brokers());
-        let moves_max = limits::ADMIN_PARTITIONS_MAX;
-        let of = Arc::clone(&machine);
-        // Planning scans all partitions for each move, so keep it off the async workers.
+        let snapshot = Arc::clone(&machine);
+        // Planning visits every partition of the cluster, so keep it off the async workers.
         let planned = self.core.env.blocking(move || {
-            let plan = rebalance(&of, PlanInputs { takers: &takers, bytes: &bytes, moves_max });
-            (plan, bytes)
+            (plan_rebalance(&snapshot, &facts, limits::ADMIN_PARTITIONS_MAX), facts)
         });
-        let (plan, bytes) = planned.await.map_err(task_failed)?;
-        let planned = plan.moves.iter().map(|one| planned_move(&machine, &bytes, one));
+        let (mut plan, facts) = planned.await.map_err(task_failed)?;
+        plan.moves.sort_by_key(|planned| planned.to.group);
+        let planned = plan.moves.iter().map(|one| planned_move(&machine, &facts.bytes, &one.to));
         let response = RebalancePartitionsResponse {
             moves: planned.collect(),
             loads: plan.loads.iter().map(|(id, loads)| planned_load(*id, loads)).collect(),
+            warnings: plan.shortfalls.iter().map(|it| describe_shortfall(&machine, it)).collect(),
         };
         if !request.validate_only && !plan.moves.is_empty() {
-            let partitions = plan.moves.len();
-            cluster.propose(&Command::MovePartitions { moves: plan.moves }, deadline).await?;
+            let partitions = start_moves(&cluster, plan.moves, deadline).await?;
             info!(partitions, "rebalance started");
             for PlannedMove { topic, partition, replicas, .. } in &response.moves {
                 info!(topic, partition, ?replicas, "reassigned a partition");
             }
         }
         Ok(response)
+    }
+
+    pub(crate) async fn handle_cancel_rebalance(
+        &self,
+        request: CancelRebalanceRequest,
+    ) -> Result<CancelRebalanceResponse, Error> {
+        self.authorize(Operation::Alter, Resource::Cluster)?;
+        let deadline = admin_deadline(request.timeout_ms)?;
+        let cluster = self.core.cluster()?;
+        cluster.catch_up(deadline).await?;
+        let machine = cluster.machine();
+        machine.require(FeatureLevel::BALANCER, "cancelling a rebalance").map_err(rejected)?;
+        let reverted = start_moves(&cluster, reverts(&machine), deadline).await?;
+        info!(reverted, "rebalance cancelled");
+        Ok(CancelRebalanceResponse { reverted: reverted as u32 })
+    }
+
+    pub(crate) async fn handle_describe_balancer(
+        &self,
+        request: DescribeBalancerRequest,
+    ) -> Result<DescribeBalancerResponse, Error> {
+        self.authorize(Operation::Describe, Resource::Cluster)?;
+        let cluster = self.core.cluster()?;
+        let unavailable = |cause: String| Error::new(ErrorCode::BrokerNotAvailable, cause);
+        match cluster.controller() {
+            Some(controller) if controller == cluster.me => {
+                let report = cluster.balancer.borrow().clone().unwrap_or_default();
+                Ok(DescribeBalancerResponse {
+                    mode: MODES[cluster.machine().balancer_mode() as usize].to_owned(),
+                    copies: report.copies.clone(),
+                    warnings: report.warnings.clone(),
+                })
+            }
+            Some(controller) if self.may_forward() => {
+                let response = cluster.forward(controller.broker, &request, RESPONSE_TIMEOUT).await;
+                response.map_err(|err| unavailable(format!("cannot ask the controller: {err}")))
+            }
+            _ => Err(unavailable("the cluster has no controller".to_owned())),
+        }
     }
 }
 
@@ -84,27 +122,4 @@ fn planned_load(id: BrokerId, (before, after): &(Load, Load)) -> PlannedLoad {
         leaders_before: before.leaders,
         leaders: after.leaders,
     }
-}
-
-/// The log size of each partition, taken from its largest replica.
-pub(crate) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
-    let replies = cluster
-        .ask_all(cluster.live_brokers(), &DescribeReplicasRequest {}, RESPONSE_TIMEOUT)
-        .await;
-    for (broker, err) in &replies.silent {
-        warn!(%broker, %err, "cannot get replica sizes from a broker");
-    }
-    let mut bytes = Bytes::new();
-    let mut take = |group: RaftGroupId, size: u64| {
-        let most = bytes.entry(group).or_default();
-        *most = size.max(*most);
-    };
-    cluster.hosted.all().iter().for_each(|replica| take(replica.group, replica.log_bytes()));
-    let machine = cluster.machine();
-    for replica in replies.responses.into_values().flat_map(|response| response.replicas) {
-        if let Some(topic) = machine.topic_by_name(&replica.topic) {
-            take(RaftGroupId::new(topic.id, PartitionId(replica.partition)), replica.log_bytes);
-        }
-    }
-    bytes
 }

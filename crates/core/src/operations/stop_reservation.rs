@@ -70,6 +70,14 @@ impl StopReservation {
         Ok(None)
     }
 
+    /// Whether a broker was recently told that it can stop.
+    pub(crate) fn is_held(&self) -> bool {
+        let reserved = self.0.locked();
+        reserved
+            .as_ref()
+            .is_some_and(|(holders, since)| !holders.is_empty() && since.elapsed() < LASTS_FOR)
+    }
+
     fn release(&self, brokers: &BTreeSet<BrokerId>) {
         if let Some((holders, _)) = &mut *self.0.locked() {
             holders.retain(|holder| !brokers.contains(holder));

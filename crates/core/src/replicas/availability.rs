@@ -42,6 +42,7 @@ pub(crate) struct Availability {
     pub(crate) remote_warnings: Vec<String>,
     pub(crate) limit_warnings: Vec<String>,
     pub(crate) storage_warnings: Vec<String>,
+    pub(crate) balancer_warnings: Vec<String>,
     /// The progress of each broker that is still opening its replicas.
     pub(crate) opening: Vec<String>,
 }
@@ -73,6 +74,7 @@ impl Availability {
         self.writable.extend(report.writable_groups.iter().filter_map(decode));
         self.queue_warnings.extend(report.queue_warnings);
         self.queue_warnings.truncate(queues::health::WARNINGS_MAX);
+        self.balancer_warnings.extend(report.balancer_warnings);
         self.limit_warnings.extend(report.limit_warnings);
         self.storage_warnings.extend(report.storage_warnings);
         self.storage_warnings.truncate(STORAGE_WARNINGS_MAX);
@@ -111,7 +113,9 @@ impl Availability {
 pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailabilityResponse {
     let queue_warnings = queues::health::warnings(core);
     let mirror_warnings = mirror::health::warnings(core, cluster);
+    let balancer = cluster.balancer.borrow().clone();
     let mut report = ReportAvailabilityResponse {
+        balancer_warnings: balancer.map(|report| report.warnings.clone()).unwrap_or_default(),
         queue_warnings,
         mirror_warnings,
         limit_warnings: core.limits.warnings(cluster.me.broker.0),

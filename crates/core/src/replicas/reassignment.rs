@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
-use tidelog_state::metadata::{Command, Machine, MembersReport, Partition};
-use tidelog_types::{NodeId, Term, TopicId};
+use tidelog_state::metadata::{Command, Machine, MembersReport};
+use tidelog_types::{Term, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -49,9 +49,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
         let machine = Arc::clone(&changes.borrow_and_update());
         moving.extend(machine.changed_topics(&seen));
         moving.retain(|topic| {
-            !machine
-                .live_partitions_of(*topic)
-                .all(|(_, partition)| is_settled(&machine, partition))
+            !machine.live_partitions_of(*topic).all(|(_, partition)| machine.is_settled(partition))
         });
         seen = machine;
         let due = due(&cluster, &moving);
@@ -85,21 +83,13 @@ fn due(cluster: &Cluster, moving: &BTreeSet<TopicId>) -> Vec<PendingMove> {
     let machine = cluster.machine();
     let due = |replica: Arc<Replica>| {
         let partition = machine.partition(replica.group)?;
-        if partition.is_creating() || is_settled(&machine, partition) {
+        if partition.is_creating() || machine.is_settled(partition) {
             return None;
         }
         let now = replica.leadership().filter(|now| now.role == Role::Leader && now.ready)?;
         Some(PendingMove { replica, term: now.term })
     };
     moving.iter().flat_map(|topic| cluster.hosted.of_topic(*topic)).filter_map(due).collect()
-}
-
-/// Whether the partition has no move in progress: the voters that its leader reported match its
-/// assigned replicas, and every removed replica has been told that it may delete its data.
-pub(crate) fn is_settled(machine: &Machine, partition: &Partition) -> bool {
-    let voters: BTreeSet<NodeId> = partition.voters.iter().copied().collect();
-    let target: BTreeSet<NodeId> = machine.target_nodes(partition).into_iter().collect();
-    voters == target && partition.leaving.iter().all(|leaving| leaving.released)
 }
 
 /// Advances the Raft membership change of each partition by one step. Returns whether any made

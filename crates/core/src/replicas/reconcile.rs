@@ -29,7 +29,6 @@ use tidelog_types::{
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
-use super::reassignment::is_settled;
 use super::repair;
 use crate::cluster::hosted::{BatchRules, Replica, ReplicaState};
 use crate::cluster::opening::OpeningQueue;
@@ -192,7 +191,7 @@ fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionCo
         segment_age: config.segment_age,
         compaction: config.compaction.filter(|_| !is_frozen),
         durability: config.durability,
-        is_settled: is_settled(machine, partition),
+        is_settled: machine.is_settled(partition),
     })
 }
 

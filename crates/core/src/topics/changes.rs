@@ -297,7 +297,6 @@ impl TopicChanges<'_> {
         placement: Placement,
         configs: Vec<(String, String)>,
     ) -> Command {
-        let unreachable = cluster.dead_brokers();
         let default = self.session.core.config.kafka.default_partitions;
         match placement {
             Placement::Automatic { partitions, replication_factor } => Command::CreateTopic {
@@ -307,10 +306,11 @@ impl TopicChanges<'_> {
                 replication_factor,
                 configs,
                 rotation: self.rotation(),
-                unreachable,
+                unreachable: cluster.unsuitable_brokers(replication_factor),
             },
             Placement::Assigned(assignments) => {
                 let target = AssignmentTarget::NewTopic { name, configs };
+                let unreachable = cluster.dead_brokers();
                 Command::CreateAssigned { topic, target, assignments, unreachable }
             }
         }
@@ -332,11 +332,13 @@ impl TopicChanges<'_> {
             );
             return Err(Error::new(ErrorCode::InvalidPartitions, message));
         }
-        let unreachable = cluster.dead_brokers();
         let Some(assignments) = assignments else {
+            let factor = found.partitions.first().map(|first| first.replicas.len() as u32);
+            let unreachable = cluster.unsuitable_brokers(factor);
             let rotation = self.rotation();
             return Ok(Command::AddPartitions { topic, partitions, rotation, unreachable });
         };
+        let unreachable = cluster.dead_brokers();
         let (added, listed) = (partitions - present, assignments.len());
         if listed != added as usize {
             let message =

@@ -27,7 +27,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use self::handle::{BoundedFile, Pool};
-use super::{Disk, File, Open};
+use super::{Disk, File, Measurement, Open};
 
 /// A disk that closes idle files to stay within a number of descriptors.
 #[derive(Clone, Debug)]
@@ -99,5 +99,9 @@ impl Disk for BoundedDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         self.pool.disk.free_bytes(dir)
+    }
+
+    fn measure(&self, dir: &Path) -> io::Result<Measurement> {
+        self.pool.disk.measure(dir)
     }
 }

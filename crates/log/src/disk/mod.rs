@@ -62,6 +62,25 @@ pub trait Disk: Send + Sync + Debug + 'static {
 
     /// The free space available to this process on the file system of `dir`, in bytes.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
+
+    /// Like [`Disk::free_bytes`], with the file system's size and identity if they are known. A wrapper
+    /// should forward this call.
+    #[doc(hidden)]
+    fn measure(&self, dir: &Path) -> io::Result<Measurement> {
+        Ok(Measurement { free: self.free_bytes(dir)?, used: None, file_system: 0 })
+    }
+}
+
+/// The space on a file system.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Measurement {
+    /// The bytes that this process may still write.
+    pub free: u64,
+    /// The bytes in use, if known.
+    pub used: Option<u64>,
+    /// Equal for processes that share the file system, or 0 if that is unknown.
+    pub file_system: u64,
 }
 
 /// An open file. Positions are absolute: there is no cursor.

@@ -5,14 +5,14 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
-use super::{Disk, File, Open};
+use super::{Disk, File, Measurement, Open};
 
 /// The maximum number of slices in one vectored write (`IOV_MAX` on Linux).
 const SLICES_MAX: usize = 1024;
@@ -87,10 +87,27 @@ impl Disk for OsDisk {
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
+        self.measure(dir).map(|measurement| measurement.free)
+    }
+
+    fn measure(&self, dir: &Path) -> io::Result<Measurement> {
         let stat = rustix::fs::statvfs(dir)?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        let used = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_mul(stat.f_frsize);
+        let device = fs::metadata(dir)?.dev();
+        Ok(Measurement {
+            free: stat.f_bavail.saturating_mul(stat.f_frsize),
+            // Some network file systems report no size.
+            used: (stat.f_blocks > 0).then_some(used),
+            file_system: BOOT_ID.map_or(0, |boot| boot ^ device),
+        })
     }
 }
+
+/// A random number of the running kernel. Device numbers are unique only within one kernel.
+static BOOT_ID: LazyLock<Option<u64>> = LazyLock::new(|| {
+    let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    u64::from_str_radix(text.replace('-', "").get(..16)?, 16).ok()
+});
 
 #[derive(Debug)]
 struct OsFile(fs::File);

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Disk, File, Open};
+use super::{Disk, File, Measurement, Open};
 use crate::Histogram;
 
 /// A disk that records the latency of every file and directory sync.
@@ -74,6 +74,10 @@ impl Disk for TimedDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         self.disk.free_bytes(dir)
+    }
+
+    fn measure(&self, dir: &Path) -> io::Result<Measurement> {
+        self.disk.measure(dir)
     }
 }
 

@@ -20,6 +20,10 @@ rpcs! {
     CanStopRequest -> CanStopResponse, "AdminService/CanStop";
     DescribeConfigurationRequest -> DescribeConfigurationResponse, "AdminService/DescribeConfiguration";
     SetLogLevelRequest -> SetLogLevelResponse, "AdminService/SetLogLevel";
+    DescribeClusterSettingsRequest -> DescribeClusterSettingsResponse, "AdminService/DescribeClusterSettings";
+    AlterClusterSettingsRequest -> AlterClusterSettingsResponse, "AdminService/AlterClusterSettings";
+    DescribeBalancerRequest -> DescribeBalancerResponse, "AdminService/DescribeBalancer";
+    CancelRebalanceRequest -> CancelRebalanceResponse, "AdminService/CancelRebalance";
     ReplaceBrokerRequest -> ReplaceBrokerResponse, "BrokerAdminService/ReplaceBroker";
     SetReplicationFactorRequest -> SetReplicationFactorResponse, "TopicAdminService/SetReplicationFactor";
     DescribeTopicDefaultsRequest -> DescribeTopicDefaultsResponse, "TopicAdminService/DescribeTopicDefaults";
@@ -167,6 +171,10 @@ macro_rules! with_unary_rpcs {
             can_stop(CanStopRequest) -> CanStopResponse;
             describe_configuration(DescribeConfigurationRequest) -> DescribeConfigurationResponse;
             set_log_level(SetLogLevelRequest) -> SetLogLevelResponse;
+            describe_cluster_settings(DescribeClusterSettingsRequest) -> DescribeClusterSettingsResponse;
+            alter_cluster_settings(AlterClusterSettingsRequest) -> AlterClusterSettingsResponse;
+            describe_balancer(DescribeBalancerRequest) -> DescribeBalancerResponse;
+            cancel_rebalance(CancelRebalanceRequest) -> CancelRebalanceResponse;
         } $($rest)*
     } };
     (BrokerAdminService, $then:ident $($rest:tt)*) => { $then! {
@@ -395,6 +403,16 @@ macro_rules! with_messages {
         MovePartitionsResponse
         RebalancePartitionsRequest
         RebalancePartitionsResponse
+        CancelRebalanceRequest
+        CancelRebalanceResponse
+        DescribeBalancerRequest
+        DescribeBalancerResponse
+        ReplicaCopy
+        DescribeClusterSettingsRequest
+        DescribeClusterSettingsResponse
+        AlterClusterSettingsRequest
+        AlterClusterSettingsResponse
+        ClusterSetting
         PlannedMove
         PlannedLoad
         DrainBrokerRequest
@@ -737,6 +755,7 @@ macro_rules! with_messages {
         Probe
         Reachability
         ProbeReply
+        ProbedDisk
         Beat
         SleepingGroup
         LaggingVoter

@@ -417,6 +417,25 @@ pub struct ProbeReply {
     /// Whether the node's disk has less free space than storage.free_min. Absent from older versions.
     #[prost(bool, optional, tag = "12")]
     pub below_free_min: ::core::option::Option<bool>,
+    /// The node's disk. Absent from older versions, and if its size is unknown.
+    #[prost(message, optional, tag = "13")]
+    pub disk: ::core::option::Option<ProbedDisk>,
+}
+/// ProbedDisk is the space on the file system of a node's data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbedDisk {
+    /// The bytes that are used or that the node may use.
+    #[prost(uint64, tag = "1")]
+    pub total_bytes: u64,
+    /// The bytes that the node may still write.
+    #[prost(uint64, tag = "2")]
+    pub free_bytes: u64,
+    /// The node's storage.free_min.
+    #[prost(uint64, tag = "3")]
+    pub reserve_bytes: u64,
+    /// Equal for nodes that share the file system, or 0 if that is unknown.
+    #[prost(fixed64, tag = "4")]
+    pub file_system: u64,
 }
 /// Beat is a coalesced heartbeat. It covers the Raft groups in which the caller is the leader and
 /// the receiver is a member.
@@ -959,6 +978,9 @@ pub struct ReportAvailabilityResponse {
     /// As in ClusterHealthResponse, for this broker's replicas.
     #[prost(string, repeated, tag = "8")]
     pub storage_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The balancer's stuck moves and unmet goals, if this broker is the controller.
+    #[prost(string, repeated, tag = "9")]
+    pub balancer_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// TornTailWait is a replica that discarded an incomplete write, and waits for other voters to tell
 /// whether that write was committed.

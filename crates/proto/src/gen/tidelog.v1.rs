@@ -972,6 +972,111 @@ pub struct RebalancePartitionsResponse {
     /// The load on each broker that can take replicas, sorted by broker id.
     #[prost(message, repeated, tag = "2")]
     pub loads: ::prost::alloc::vec::Vec<PlannedLoad>,
+    /// One line for each goal that the plan does not meet.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// CancelRebalanceRequest has only a timeout.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelRebalanceRequest {
+    /// Timeout. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "1")]
+    pub timeout_ms: u32,
+}
+/// CancelRebalanceResponse counts the reverted moves.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelRebalanceResponse {
+    /// Number of partitions that return to their earlier brokers.
+    #[prost(uint32, tag = "1")]
+    pub reverted: u32,
+}
+/// DescribeBalancerRequest has no fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeBalancerRequest {}
+/// DescribeBalancerResponse is the result of the controller's last review.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeBalancerResponse {
+    /// The setting balancer.mode: "on", "paused" or "off".
+    #[prost(string, tag = "1")]
+    pub mode: ::prost::alloc::string::String,
+    /// The replicas that are being copied. At most 1,000.
+    #[prost(message, repeated, tag = "2")]
+    pub copies: ::prost::alloc::vec::Vec<ReplicaCopy>,
+    /// One line for each stuck move and unmet goal.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// ReplicaCopy is a new replica that is not a voter yet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaCopy {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The receiving broker.
+    #[prost(uint32, tag = "3")]
+    pub broker_id: u32,
+    /// Why the partition moves: "rebuild", "drain", "replication factor", "full disk", "racks",
+    /// "evenness", "revert" or "manual". Empty if that is unknown.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+    /// Size of the partition's log.
+    #[prost(uint64, tag = "5")]
+    pub log_bytes: u64,
+    /// Size of the new replica's log.
+    #[prost(uint64, tag = "6")]
+    pub copied_bytes: u64,
+    /// How fast the new replica grows.
+    #[prost(uint64, tag = "7")]
+    pub bytes_per_second: u64,
+    /// What holds the copy up. Empty if nothing does.
+    #[prost(string, tag = "8")]
+    pub obstacle: ::prost::alloc::string::String,
+}
+/// DescribeClusterSettingsRequest has no fields.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeClusterSettingsRequest {}
+/// DescribeClusterSettingsResponse lists all cluster settings.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeClusterSettingsResponse {
+    /// The settings, as they apply on the responding broker.
+    #[prost(message, repeated, tag = "1")]
+    pub settings: ::prost::alloc::vec::Vec<ClusterSetting>,
+}
+/// AlterClusterSettingsRequest lists the changes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AlterClusterSettingsRequest {
+    /// The new values. Sizes and durations have units, as in a broker's file.
+    #[prost(message, repeated, tag = "1")]
+    pub settings: ::prost::alloc::vec::Vec<ConfigValue>,
+    /// Check the changes without making them.
+    #[prost(bool, tag = "2")]
+    pub validate_only: bool,
+    /// Timeout. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "3")]
+    pub timeout_ms: u32,
+}
+/// AlterClusterSettingsResponse lists all cluster settings.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AlterClusterSettingsResponse {
+    /// The settings after the changes, as they apply on the responding broker.
+    #[prost(message, repeated, tag = "1")]
+    pub settings: ::prost::alloc::vec::Vec<ClusterSetting>,
+}
+/// ClusterSetting is a setting and its value.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterSetting {
+    /// Name, such as balancer.mode.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The value, with its unit.
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+    /// Where the value comes from: "cluster", "broker" or "default".
+    #[prost(string, tag = "3")]
+    pub source: ::prost::alloc::string::String,
 }
 /// PlannedMove is a change to a partition's replicas or to its preferred leader.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1138,6 +1243,9 @@ pub struct HostedReplica {
     /// Whether the replica is offline because of a disk failure or corruption.
     #[prost(bool, tag = "4")]
     pub out_of_service: bool,
+    /// Whether a copy, a repair or a compaction of the replica waits for disk space.
+    #[prost(bool, tag = "5")]
+    pub waits_for_space: bool,
 }
 /// CanStopRequest names a broker or a rack.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2007,6 +2115,111 @@ pub mod admin_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "SetLogLevel"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// DescribeClusterSettings returns the settings that apply to all brokers.
+        pub async fn describe_cluster_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeClusterSettingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeClusterSettingsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.AdminService/DescribeClusterSettings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.AdminService", "DescribeClusterSettings"),
+                );
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// AlterClusterSettings changes those settings atomically, without a restart.
+        pub async fn alter_cluster_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AlterClusterSettingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AlterClusterSettingsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.AdminService/AlterClusterSettings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.AdminService", "AlterClusterSettings"),
+                );
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// DescribeBalancer returns the moves in progress, and the goals that the controller cannot meet.
+        pub async fn describe_balancer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeBalancerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeBalancerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.AdminService/DescribeBalancer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.AdminService", "DescribeBalancer"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// CancelRebalance reverts the moves that only relieve disks, spread racks or even out the load. The
+        /// balancer may start them again, unless it is paused.
+        pub async fn cancel_rebalance(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelRebalanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelRebalanceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.AdminService/CancelRebalance",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.AdminService", "CancelRebalance"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2244,6 +2457,51 @@ pub mod admin_service_server {
             request: tonic::Request<super::SetLogLevelRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SetLogLevelResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+        /// DescribeClusterSettings returns the settings that apply to all brokers.
+        async fn describe_cluster_settings(
+            &self,
+            request: tonic::Request<super::DescribeClusterSettingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeClusterSettingsResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+        /// AlterClusterSettings changes those settings atomically, without a restart.
+        async fn alter_cluster_settings(
+            &self,
+            request: tonic::Request<super::AlterClusterSettingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AlterClusterSettingsResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+        /// DescribeBalancer returns the moves in progress, and the goals that the controller cannot meet.
+        async fn describe_balancer(
+            &self,
+            request: tonic::Request<super::DescribeBalancerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeBalancerResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+        /// CancelRebalance reverts the moves that only relieve disks, spread racks or even out the load. The
+        /// balancer may start them again, unless it is paused.
+        async fn cancel_rebalance(
+            &self,
+            request: tonic::Request<super::CancelRebalanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelRebalanceResponse>,
             tonic::Status,
         > {
             drop(request);
@@ -3191,6 +3449,194 @@ pub mod admin_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/tidelog.v1.AdminService/DescribeClusterSettings" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeClusterSettingsSvc<T: AdminService>(pub Arc<T>);
+                    impl<
+                        T: AdminService,
+                    > tonic::server::UnaryService<super::DescribeClusterSettingsRequest>
+                    for DescribeClusterSettingsSvc<T> {
+                        type Response = super::DescribeClusterSettingsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::DescribeClusterSettingsRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AdminService>::describe_cluster_settings(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeClusterSettingsSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.AdminService/AlterClusterSettings" => {
+                    #[allow(non_camel_case_types)]
+                    struct AlterClusterSettingsSvc<T: AdminService>(pub Arc<T>);
+                    impl<
+                        T: AdminService,
+                    > tonic::server::UnaryService<super::AlterClusterSettingsRequest>
+                    for AlterClusterSettingsSvc<T> {
+                        type Response = super::AlterClusterSettingsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AlterClusterSettingsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AdminService>::alter_cluster_settings(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AlterClusterSettingsSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.AdminService/DescribeBalancer" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeBalancerSvc<T: AdminService>(pub Arc<T>);
+                    impl<
+                        T: AdminService,
+                    > tonic::server::UnaryService<super::DescribeBalancerRequest>
+                    for DescribeBalancerSvc<T> {
+                        type Response = super::DescribeBalancerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeBalancerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AdminService>::describe_balancer(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeBalancerSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.AdminService/CancelRebalance" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelRebalanceSvc<T: AdminService>(pub Arc<T>);
+                    impl<
+                        T: AdminService,
+                    > tonic::server::UnaryService<super::CancelRebalanceRequest>
+                    for CancelRebalanceSvc<T> {
+                        type Response = super::CancelRebalanceResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelRebalanceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AdminService>::cancel_rebalance(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelRebalanceSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -3243,8 +3689,7 @@ pub mod broker_admin_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// BrokerAdminService replaces brokers. It is separate from AdminService so that existing
-    /// implementations of that service keep compiling.
+    /// BrokerAdminService replaces brokers.
     #[derive(Debug, Clone)]
     pub struct BrokerAdminServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3375,8 +3820,7 @@ pub mod broker_admin_service_server {
             Err(tonic::Status::unimplemented("this server does not implement the method"))
         }
     }
-    /// BrokerAdminService replaces brokers. It is separate from AdminService so that existing
-    /// implementations of that service keep compiling.
+    /// BrokerAdminService replaces brokers.
     #[derive(Debug)]
     pub struct BrokerAdminServiceServer<T> {
         inner: Arc<T>,
@@ -9184,6 +9628,16 @@ pub struct Broker {
     /// report it, which supports only feature level 1. Only DescribeCluster sets this.
     #[prost(message, optional, tag = "9")]
     pub software: ::core::option::Option<BrokerSoftware>,
+    /// The bytes in use on the file system of the broker's data directory, also by other programs. Absent
+    /// if the broker is down or does not report it. Only DescribeCluster sets this.
+    #[prost(uint64, optional, tag = "10")]
+    pub disk_used_bytes: ::core::option::Option<u64>,
+    /// The bytes that the broker may still write there. Absent in the same cases.
+    #[prost(uint64, optional, tag = "11")]
+    pub disk_free_bytes: ::core::option::Option<u64>,
+    /// Whether the broker is a voter of the metadata Raft group. Only DescribeCluster sets this.
+    #[prost(bool, optional, tag = "12")]
+    pub is_voter: ::core::option::Option<bool>,
 }
 /// BrokerSoftware identifies the build that a broker runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

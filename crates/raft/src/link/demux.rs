@@ -112,6 +112,12 @@ impl Demux {
                     stalled_percent: pace.stalled_percent,
                     is_slow: pace.is_slow,
                     reachability: Some(reachability.own_report()),
+                    disk: self.groups.disk_usage().map(|usage| v1::ProbedDisk {
+                        total_bytes: usage.total,
+                        free_bytes: usage.free,
+                        reserve_bytes: usage.reserve,
+                        file_system: usage.file_system,
+                    }),
                 };
                 self.respond(stream, ResponseBody::Probe(reply));
                 return Ok(());

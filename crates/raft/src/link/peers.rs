@@ -9,7 +9,7 @@ use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{Campaign, StreamHello};
 use tidelog_types::sync::{MutexExt, RwLockExt};
-use tidelog_types::{NodeId, RaftGroupId, Timestamp};
+use tidelog_types::{DiskUsage, NodeId, RaftGroupId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -285,6 +285,14 @@ impl Peers {
             .filter(|(node, _)| live.contains(node))
             .map(|(node, peer)| (*node, peer.pace()))
             .collect()
+    }
+
+    /// Returns the disks of the live peers that report one.
+    pub(crate) fn disks(&self) -> BTreeMap<NodeId, DiskUsage> {
+        let live = self.live();
+        let known = self.known.locked();
+        let peers = known.peers.iter().filter(|(node, _)| live.contains(node));
+        peers.filter_map(|(node, peer)| Some((*node, peer.disk()?))).collect()
     }
 
     /// Returns the live peers whose disk is nearly full.

@@ -14,7 +14,7 @@ use tidelog_proto::v1::raft_service_server::RaftService;
 use tidelog_proto::v1::{self, ExchangeResponse};
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::{
-    BrokerId, LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp,
+    BrokerId, DiskUsage, LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -145,6 +145,9 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
 
     /// The state of this node's disk.
     fn space(&self) -> DiskSpace;
+
+    /// How full this node's disk is, if its size is known.
+    fn disk_usage(&self) -> Option<DiskUsage>;
 
     /// The disk space for copies.
     fn budget(&self) -> &Arc<SpaceBudget>;

@@ -64,10 +64,10 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
             let (disk, path) = (Arc::clone(&env.disk), config.data_dir.clone());
             let measured = shared.budget.begin_measurement();
             Box::pin(shared.blocking(move || {
-                let free = disk.free_bytes(&path);
+                let answer = disk.measure(&path);
                 // A disk that cannot be measured limits nothing.
-                measured(free.as_ref().map_or(u64::MAX, |free| *free));
-                free
+                measured(answer.as_ref().map_or(u64::MAX, |measurement| measurement.free));
+                answer
             }))
         };
         // Keep at most one query outstanding, because each one that hangs blocks a thread.
@@ -79,9 +79,9 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
             Ok(Ok(answer)) => {
                 pending = None;
                 match answer {
-                    Ok(bytes) => {
-                        (was_logged, free) = (false, bytes);
-                        shared.free.send_replace(Some(bytes));
+                    Ok(measurement) => {
+                        (was_logged, free) = (false, measurement.free);
+                        shared.measured.send_replace(Some(measurement));
                     }
                     Err(err) if !was_logged => {
                         was_logged = true;

@@ -118,8 +118,8 @@ struct Shared {
     stopped: watch::Sender<bool>,
     /// The state of the disk.
     space: watch::Sender<DiskSpace>,
-    /// The free bytes on the disk, once known.
-    free: watch::Sender<Option<u64>>,
+    /// The space on the disk, once known.
+    measured: watch::Sender<Option<tidelog_log::disk::Measurement>>,
     budget: Arc<SpaceBudget>,
     problems: Problems,
     /// The skew-corrected clock that all Raft groups use.
@@ -222,7 +222,7 @@ impl Node {
             is_opening: AtomicBool::new(false),
             stopped: watch::Sender::new(false),
             space: watch::Sender::new(DiskSpace::default()),
-            free: watch::Sender::default(),
+            measured: watch::Sender::default(),
             clocks,
             clock_was_skewed: AtomicBool::new(false),
             tasks: Mutex::new(JoinSet::new()),

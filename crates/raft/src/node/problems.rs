@@ -47,6 +47,13 @@ impl Node {
         problems.extend(waiting.map(|(group, refusal)| (group, refusal.to_string())));
         problems
     }
+
+    /// The replicas whose copy, repair or compaction waits for disk space.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_for_space(&self) -> Vec<RaftGroupId> {
+        self.shared.budget.waiting().into_iter().map(|(group, _)| group).collect()
+    }
 }
 
 impl Shared {

@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
 use tidelog_log::Log;
+use tidelog_log::disk::Measurement;
 use tidelog_proto::v1;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{RaftGroupId, Timestamp};
+use tidelog_types::{DiskUsage, RaftGroupId, Timestamp};
 use tonic::Status;
 
 use super::Shared;
@@ -56,6 +57,12 @@ impl Host for Shared {
 
     fn is_clock_suspect(&self) -> bool {
         self.clocks.is_suspect()
+    }
+
+    fn disk_usage(&self) -> Option<DiskUsage> {
+        let Measurement { free, used, file_system } = (*self.measured.borrow())?;
+        let total = used?.saturating_add(free);
+        Some(DiskUsage { total, free, reserve: self.config.free_min, file_system })
     }
 
     fn budget(&self) -> &Arc<SpaceBudget> {

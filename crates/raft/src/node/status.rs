@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tidelog_types::{NodeId, RaftGroupId};
+use tidelog_types::{DiskUsage, NodeId, RaftGroupId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -79,7 +79,15 @@ impl Node {
     /// The free bytes on this node's disk at the last check, or `None` before the first.
     #[must_use]
     pub fn free_bytes(&self) -> Option<u64> {
-        *self.shared.free.borrow()
+        self.shared.measured.borrow().map(|measurement| measurement.free)
+    }
+
+    /// The disks of the live nodes, where their sizes are known.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disks(&self) -> BTreeMap<NodeId, DiskUsage> {
+        let own = self.shared.disk_usage().map(|usage| (self.id(), usage));
+        self.shared.peers.disks().into_iter().chain(own).collect()
     }
 
     /// The state of this node's disk.
@@ -105,6 +113,12 @@ impl Node {
     /// no leaderships to it, and allow it longer silences.
     pub fn set_opening(&self, is_opening: bool) {
         self.shared.is_opening.store(is_opening, Ordering::Relaxed);
+    }
+
+    /// Changes the rate at which this node replicates to learners, in bytes per second.
+    #[doc(hidden)]
+    pub fn set_learn_rate_max(&self, rate_max: u64) {
+        self.shared.peers.learner_throttle.set_rate(rate_max);
     }
 
     /// Returns the live nodes that are far slower than their peers.

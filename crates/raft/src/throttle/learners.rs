@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct LearnerThrottle {
     /// `None` if the rate is unlimited.
-    throttle: Option<Throttle>,
+    throttle: Mutex<Option<Throttle>>,
     /// For each Raft group that this node leads, its throttled learners and the term in which they
     /// were registered. Learners from an earlier term are ignored, since another leader may have
     /// promoted them.
@@ -32,7 +32,15 @@ pub(crate) struct LearnerThrottle {
 impl LearnerThrottle {
     /// Creates a limit of `rate_max` bytes per second. 0 is unlimited.
     pub(crate) fn new(rate_max: u64) -> Self {
-        Self { throttle: Throttle::new(rate_max), learning: Mutex::default() }
+        Self { throttle: Mutex::new(Throttle::new(rate_max)), learning: Mutex::default() }
+    }
+
+    /// Changes the limit. A request that is already waiting keeps its time.
+    pub(crate) fn set_rate(&self, rate_max: u64) {
+        let mut throttle = self.throttle.locked();
+        if throttle.as_ref().map_or(0, |throttle| throttle.rate.get()) != rate_max {
+            *throttle = Throttle::new(rate_max);
+        }
     }
 
     /// Replaces the set of throttled learners of a Raft group.
@@ -54,8 +62,10 @@ impl LearnerThrottle {
         node: NodeId,
         bytes: usize,
     ) -> Option<Instant> {
-        let throttle = self.throttle.as_ref()?;
-        self.is_learning(group, term, node).then(|| throttle.take(bytes, Instant::now()))
+        if !self.is_learning(group, term, node) {
+            return None;
+        }
+        Some(self.throttle.locked().as_ref()?.take(bytes, Instant::now()))
     }
 
     /// Waits until `at`, or until the node is no longer throttled. Cancel safe.
@@ -101,6 +111,10 @@ mod tests {
         );
         tokio::time::advance(Duration::from_secs(9)).await;
         assert_eq!(wait(0, 3, 4, 100), Some(100));
+        learner_throttle.set_rate(1_000);
+        assert_eq!(wait(0, 3, 4, 100), Some(200));
+        learner_throttle.set_rate(10_000);
+        assert_eq!(wait(0, 3, 4, 100), Some(10));
         learner_throttle.set_learners(group(0), Term(3), BTreeSet::new());
         assert_eq!(wait(0, 3, 4, 500), None);
         let unlimited = LearnerThrottle::new(0);

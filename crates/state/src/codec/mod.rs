@@ -79,7 +79,6 @@ pub(crate) fn decode<T: Stored>(
     }
 }
 
-#[cfg_attr(not(test), allow(dead_code, reason = "not every release has a tagged field"))]
 pub(crate) const fn is_ascending(tags: &[u8]) -> bool {
     match tags {
         [first, second, ..] => *first < *second && is_ascending(tags.split_at(1).1),

@@ -70,7 +70,6 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a tagged field. It must not be stored at its default, which has only one encoding.
-    #[cfg_attr(not(test), allow(dead_code, reason = "not every release has a tagged field"))]
     pub(crate) fn read_tagged<T: Stored + Default + PartialEq>(
         &mut self,
         tag: u8,

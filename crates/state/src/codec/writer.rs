@@ -56,7 +56,6 @@ impl Writer {
     }
 
     /// Writes a tagged field, unless it is at its default.
-    #[cfg_attr(not(test), allow(dead_code, reason = "not every release has a tagged field"))]
     pub(crate) fn tagged<T: Stored + Default + PartialEq>(
         &mut self,
         (tag, name, level): (u8, &'static str, FeatureLevel),

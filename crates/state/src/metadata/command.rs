@@ -6,7 +6,8 @@
 use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 
 use super::{
-    BrokerSpec, ClusterId, MirrorChange, QueueChange, SchemaChange, SecurityChange, TieringChange,
+    BrokerSpec, ClusterId, ClusterSetting, MirrorChange, PlannedMove, QueueChange, SchemaChange,
+    SecurityChange, TieringChange,
 };
 
 /// A command to the metadata Raft group. Every command is safe to propose again if its response was
@@ -186,6 +187,20 @@ pub enum Command {
     ChangeTiering {
         /// The change.
         change: TieringChange,
+    },
+    /// Starts the planned moves whose partitions have not changed since. Needs
+    /// [`FeatureLevel::BALANCER`].
+    #[doc(hidden)]
+    Balance {
+        /// One per partition.
+        moves: Vec<PlannedMove>,
+    },
+    /// Sets cluster settings atomically, or resets those without a value. Needs
+    /// [`FeatureLevel::BALANCER`].
+    #[doc(hidden)]
+    SetClusterSettings {
+        /// The changes.
+        changes: Vec<(ClusterSetting, Option<u64>)>,
     },
 }
 

@@ -37,6 +37,8 @@ stored! {
         23 => ChangeMirror { name, change },
         24 => SetReadOnly { topics, is_read_only },
         25 => ChangeTiering { change },
+        26 => Balance { moves },
+        27 => SetClusterSettings { changes },
     } was FormAtFirstLevel;
     struct BrokerSpec { id, incarnation, rack, addresses & software as SoftwareAsAddress };
     enum AssignmentTarget { 0 => NewTopic { name, configs }, 1 => ExistingTopic { first_partition } };

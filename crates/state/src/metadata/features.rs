@@ -68,6 +68,9 @@ impl Machine {
                 change: TieringChange::Claim { .. } | TieringChange::Planned(..),
             } => self.require(FeatureLevel::BACKUPS, "guarding a backup"),
             Command::ChangeTiering { .. } => self.require(FeatureLevel::TIERING, "tiered storage"),
+            Command::Balance { .. } | Command::SetClusterSettings { .. } => {
+                self.require(FeatureLevel::BALANCER, "the balancer")
+            }
             Command::SetReadOnly { .. } => {
                 self.require(FeatureLevel::MIRRORING, "a read-only topic")
             }

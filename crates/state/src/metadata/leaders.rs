@@ -12,6 +12,10 @@ pub(super) const LEADER_RACKS: &str = "leader.racks";
 pub(super) struct LeaderRacks<'a>(&'a str);
 
 impl LeaderRacks<'_> {
+    pub(super) const fn is_empty(self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The position of `rack` in the list, if it is there.
     pub(super) fn rank(self, rack: Option<&str>) -> Option<usize> {
         self.0.split_terminator(',').position(|listed| Some(listed) == rack)

@@ -9,6 +9,7 @@ use tidelog_types::{
     RaftGroupId, Timestamp, TopicId, TopicName,
 };
 
+use super::balancer::BalancerTables;
 use super::config::resolve;
 use super::config_overrides::{Catalog, invalid_config};
 use super::mirrors::Ledgers;
@@ -65,10 +66,11 @@ pub struct Machine {
     /// Apart from `mirrors`, because a change there makes every replica check its settings.
     pub(super) ledgers: Arc<Ledgers>,
     pub(super) tiering: Arc<TieringTables>,
+    pub(super) balancer: Arc<BalancerTables>,
 }
 
 inventory!(Machine {
-    Brokers: applied, cluster, feature_level, brokers, removed, removal_times;
+    Brokers: applied, cluster, feature_level, brokers, removed, removal_times, balancer;
     Partitions: names;
     Defaults: configs;
     Producers: producer_id_next;
@@ -352,7 +354,11 @@ impl Machine {
             Command::ReportDeleted { node, topics } => {
                 Ok(self.report_deleted(*node, topics, changes))
             }
-            Command::MovePartitions { moves } => self.move_partitions(moves, changes),
+            Command::MovePartitions { moves } => self
+                .move_partitions(moves, changes)
+                .inspect(|_| self.pin(moves.iter().map(|one| one.group), append_time)),
+            Command::Balance { moves } => Ok(self.balance(moves, append_time, changes)),
+            Command::SetClusterSettings { changes } => self.set_cluster_settings(changes),
             Command::ReportMembers { reports } => Ok(self.report_members(reports, changes)),
             Command::ReportLeft { node, groups } => Ok(self.report_left(*node, groups, changes)),
             Command::DrainBroker { broker, draining } => self.drain(*broker, *draining, changes),
@@ -374,15 +380,36 @@ impl Machine {
             Command::SetReadOnly { topics, is_read_only } => {
                 self.set_read_only(topics, *is_read_only, append_time)
             }
-            Command::CreateAssigned { topic, target, assignments, unreachable } => match target {
-                AssignmentTarget::NewTopic { name, configs } => {
-                    let new = (*topic, name.as_str(), append_time);
-                    self.create_assigned_topic(new, configs, assignments, unreachable, changes)
-                }
-                AssignmentTarget::ExistingTopic { first_partition: first } => {
-                    self.add_assigned_partitions(*topic, *first, assignments, unreachable, changes)
-                }
-            },
+            Command::CreateAssigned { topic, target, assignments, unreachable } => {
+                let (first, reply) = match *target {
+                    AssignmentTarget::NewTopic { ref name, ref configs } => {
+                        let new = (*topic, name.as_str(), append_time);
+                        (
+                            0,
+                            self.create_assigned_topic(
+                                new,
+                                configs,
+                                assignments,
+                                unreachable,
+                                changes,
+                            ),
+                        )
+                    }
+                    AssignmentTarget::ExistingTopic { first_partition: first } => (
+                        first,
+                        self.add_assigned_partitions(
+                            *topic,
+                            first,
+                            assignments,
+                            unreachable,
+                            changes,
+                        ),
+                    ),
+                };
+                let numbers = (first..).take(assignments.len());
+                let groups = numbers.map(|number| RaftGroupId::new(*topic, PartitionId(number)));
+                reply.inspect(|_| self.pin(groups, append_time))
+            }
         }
     }
 

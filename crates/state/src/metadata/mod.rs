@@ -32,8 +32,7 @@
 //! 3. [`Command::MovePartitions`] assigns the partition to other brokers, and the partition's
 //!    leader changes the Raft membership to match. An old replica is *leaving* while the Raft group
 //!    may still need it, and *released* after that. Its broker deletes the data only once the
-//!    replica is released. [`evacuate`], [`rebalance`] and [`change_replication_factor`] compute
-//!    such moves.
+//!    replica is released. The planner in `plan` computes such moves.
 //! 4. [`Command::DeleteTopic`] frees the name immediately. The topic stays [`TopicState::Deleting`]
 //!    until every node has reported that its data is gone.
 //!
@@ -49,6 +48,7 @@
 
 mod admission;
 mod assignment;
+mod balancer;
 mod broker;
 mod change;
 mod command;
@@ -68,7 +68,8 @@ mod mirrors;
 mod moves;
 mod outcome;
 mod placement;
-mod plan;
+#[doc(hidden)]
+pub mod plan;
 mod queues;
 mod racks;
 mod registry;
@@ -82,6 +83,8 @@ mod topic;
 mod topic_table;
 mod topics;
 
+#[doc(hidden)]
+pub use balancer::{BalancerMode, ClusterSetting, MoveReason, PlannedMove};
 pub use broker::{
     ADDRESS_BYTES_MAX, Address, BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, ClusterId,
     LISTENERS_MAX, RACK_BYTES_MAX,

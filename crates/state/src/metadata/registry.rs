@@ -6,6 +6,7 @@ use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, Incarnation, NodeId, RaftGroupId, Timestamp, canary, plural,
 };
 
+use super::balancer::BalancerTables;
 use super::machine::unknown_broker;
 use super::{
     BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, Change, ClusterId, Machine, Outcome, Partition,
@@ -46,6 +47,7 @@ impl Machine {
         }
         self.cluster = Some(cluster);
         self.feature_level = level;
+        self.balancer = BalancerTables::of_new_cluster(level);
         changes.push(Change::Formed);
         for spec in brokers {
             changes.push(Change::Broker(spec.id));

@@ -19,7 +19,7 @@ stored! {
         applied, cluster, feature_level as Level, producer_id_next, configs,
         brokers as ByKey, removed since 3, removal_times since 6, topics, security since 7,
         queues was OptionalQueues, schemas since 9, mirrors since TAGGED, ledgers since TAGGED,
-        tiering since TAGGED,
+        tiering since TAGGED; 1 => balancer needs BALANCER,
     } derived { names } check index_names;
     struct ClusterId(_);
     struct Broker {
@@ -52,7 +52,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     }
 }
 
-/// The cluster's feature level. From `tagged-fields` on, every snapshot has the tagged version.
+/// The cluster's feature level. From level 26 on, every snapshot has the tagged version.
 struct Level;
 
 impl Level {

@@ -177,6 +177,7 @@ impl Machine {
         }
         self.remove_queues_on(id);
         self.forget_write_mode(id);
+        self.forget_moves_of(id);
         Ok(Outcome::TopicDeleted)
     }
 

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use indicatif::HumanBytes;
 use serde::Serialize;
 use tidelog_broker::{Endpoint, ListenerId};
 use tidelog_client::Client;
@@ -27,6 +28,10 @@ pub(crate) struct BrokerView {
     commit: Option<String>,
     feature_levels: Option<LevelsView>,
     addresses: Vec<AddressView>,
+    disk_used_bytes: Option<u64>,
+    disk_free_bytes: Option<u64>,
+    /// Whether it is a voter of the metadata Raft group.
+    voter: Option<bool>,
     /// The address on the network that this command has connected to.
     #[serde(skip)]
     own_address: String,
@@ -61,6 +66,9 @@ const COLUMNS: &[Column] = &[
     Column::text("LEVELS").only_wide(),
     // New columns go last, because scripts select fields by position.
     Column::text("KAFKA"),
+    Column::number("USED"),
+    Column::number("FREE"),
+    Column::text("VOTER"),
 ];
 
 pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
@@ -101,6 +109,9 @@ pub(crate) async fn fetch(client: &Client) -> Result<Vec<BrokerView>, Failure> {
             feature_levels: levels
                 .map(|levels| LevelsView { min: levels.min.0, max: levels.max.0 }),
             addresses: broker.listeners.into_iter().map(address).collect(),
+            disk_used_bytes: broker.disk_used_bytes,
+            disk_free_bytes: broker.disk_free_bytes,
+            voter: broker.is_voter,
             own_address: broker.address,
         }
     };
@@ -136,6 +147,9 @@ impl BrokerView {
             or_dash(self.commit.as_ref()),
             or_dash(self.feature_levels.as_ref().map(LevelsView::show)),
             self.address(&on_own_network(Endpoint::Kafka)),
+            or_dash(self.disk_used_bytes.map(HumanBytes)),
+            or_dash(self.disk_free_bytes.map(HumanBytes)),
+            or_dash(self.voter.map(|is_voter| if is_voter { "yes" } else { "no" })),
         ]
     }
 

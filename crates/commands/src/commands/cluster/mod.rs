@@ -1,7 +1,9 @@
 //! `tidelog cluster`: inspects the cluster, and drains, removes and upgrades brokers.
 
+mod balancer;
 mod brokers;
 mod can_stop;
+mod config;
 mod drain;
 mod finalize_upgrade;
 mod health;
@@ -41,6 +43,8 @@ pub(crate) enum ClusterCommand {
     /// List the brokers
     #[command(visible_alias = "ls")]
     Brokers,
+    /// Show or change the cluster settings, which need no restart
+    Config(config::ConfigArgs),
     /// Move all replicas off a broker while its partitions stay online
     Drain(drain::DrainArgs),
     /// Permanently remove a drained broker from the cluster
@@ -48,7 +52,7 @@ pub(crate) enum ClusterCommand {
     Remove(remove::RemoveArgs),
     /// Let a broker that has lost its disk return under the same ID and refill from its peers
     Replace(replace::ReplaceArgs),
-    /// Spread replicas and leaders evenly across the brokers
+    /// Spread replicas and leaders evenly now, or show, pause or resume the balancer
     Rebalance(rebalance::RebalanceArgs),
     /// Drain and remove the brokers above ID N, wait for those up to N, and rebalance
     Resize(resize::ResizeArgs),
@@ -72,6 +76,7 @@ pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode
         ClusterCommand::CanStop(args) => block_on(can_stop::run(globals, &args)),
         ClusterCommand::PreStop(args) => block_on(pre_stop::run(globals, &args)),
         ClusterCommand::Brokers => block_on(brokers::run(globals)),
+        ClusterCommand::Config(args) => block_on(config::run(globals, &args)),
         ClusterCommand::Drain(args) => block_on(drain::run(globals, &args)),
         ClusterCommand::Remove(args) => block_on(remove::run(globals, &args)),
         ClusterCommand::Replace(args) => block_on(replace::run(globals, &args)),

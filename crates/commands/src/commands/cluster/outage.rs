@@ -120,6 +120,11 @@ impl Outage {
                  `replicas.rebuild_after`, or run tidelog cluster drain {}",
                 self.broker
             ),
+            None if after_ms.is_some() => format!(
+                "{what} would be rebuilt on {onto}, but a whole rack is rebuilt only on request: \
+                 tidelog cluster drain {}",
+                self.broker
+            ),
             None => format!("{what} would be rebuilt on {onto}"),
         }
     }

@@ -7,16 +7,30 @@ use indicatif::HumanBytes;
 use serde::Serialize;
 use tidelog_client::admin::PlannedLoad;
 
+use super::balancer;
 use crate::commands::topic::{MOVES, Move};
 use crate::connection::connect;
 use crate::terminal::{Column, Failure, Globals, Page, plural};
 
 /// Arguments of `cluster rebalance`.
 #[derive(Args, Debug)]
+#[group(multiple = false)]
 pub(crate) struct RebalanceArgs {
     /// Show the planned moves without starting them
     #[arg(long)]
     dry_run: bool,
+    /// Show the moves in progress, and the goals that the balancer cannot meet
+    #[arg(long)]
+    status: bool,
+    /// Start no more moves automatically, except for drains
+    #[arg(long)]
+    pause: bool,
+    /// Turn the balancer on
+    #[arg(long)]
+    resume: bool,
+    /// Pause the balancer, and revert its moves except for rebuilds and drains
+    #[arg(long)]
+    cancel: bool,
 }
 
 const LOADS: &[Column] = &[
@@ -31,6 +45,7 @@ struct Plan {
     dry_run: bool,
     moves: Vec<Move>,
     brokers: Vec<Load>,
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -47,14 +62,21 @@ struct Load {
 pub(super) async fn run(globals: &Globals, args: &RebalanceArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let admin = client.admin();
-    let plan = match args.dry_run {
-        true => admin.plan_rebalance().await?,
-        false => admin.rebalance().await?,
+    let plan = match args {
+        RebalanceArgs { status: true, .. } => return balancer::show(globals, &admin).await,
+        RebalanceArgs { pause: true, .. } => {
+            return balancer::switch(globals, &admin, "paused").await;
+        }
+        RebalanceArgs { resume: true, .. } => return balancer::switch(globals, &admin, "on").await,
+        RebalanceArgs { cancel: true, .. } => return balancer::cancel(globals, &admin).await,
+        RebalanceArgs { dry_run: true, .. } => admin.plan_rebalance().await?,
+        _ => admin.rebalance().await?,
     };
     let plan = Plan {
         dry_run: args.dry_run,
         moves: plan.moves.iter().map(Move::new).collect(),
         brokers: plan.loads.into_iter().map(Load::from).collect(),
+        warnings: plan.warnings,
     };
     globals.output().item("cluster.rebalance", &plan, |_| plan.page())?;
     Ok(ExitCode::SUCCESS)
@@ -62,9 +84,15 @@ pub(super) async fn run(globals: &Globals, args: &RebalanceArgs) -> Result<ExitC
 
 impl Plan {
     fn page(&self) -> Page {
-        if self.moves.is_empty() {
-            return Page::new().verdict(true, "replicas and leaders are spread evenly");
-        }
+        let page = match (self.moves.is_empty(), self.warnings.is_empty()) {
+            (true, true) => Page::new().verdict(true, "replicas and leaders are spread evenly"),
+            (true, false) => Page::new().verdict(false, "no move would help"),
+            (false, _) => self.moves_page(),
+        };
+        self.warnings.iter().map(|warning| format!("warning: {warning}")).fold(page, Page::sentence)
+    }
+
+    fn moves_page(&self) -> Page {
         let count = plural(self.moves.len() as u64, "partition");
         let verb = if self.dry_run { "would change" } else { "will change" };
         let page = Page::new()

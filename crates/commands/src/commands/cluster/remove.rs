@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde::Serialize;
+use tidelog_client::admin::BrokerDescription;
 use tidelog_types::BrokerId;
 
 use crate::connection::connect;
@@ -12,7 +13,7 @@ use crate::terminal::{Failure, Globals, Page, confirm};
 /// Arguments of `cluster remove`.
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// ID of the broker, which must be drained first
+    /// ID of the broker, which must be drained first, unless it is down and has no replicas
     #[arg(value_name = "ID")]
     broker: u32,
 }
@@ -27,7 +28,13 @@ pub(super) async fn run(globals: &Globals, args: &RemoveArgs) -> Result<ExitCode
     let id = args.broker;
     let effect = "its data directory can never rejoin the cluster";
     confirm(globals, &format!("this permanently removes broker {id}, and {effect}"))?;
-    client.admin().remove_broker(BrokerId(id)).await?;
+    let (admin, broker) = (client.admin(), BrokerId(id));
+    let is_rebuilt =
+        |known: &BrokerDescription| !known.alive && !known.draining && known.replicas == 0;
+    if admin.cluster().await?.brokers.iter().any(|known| known.id == broker && is_rebuilt(known)) {
+        admin.drain_broker(broker).await?;
+    }
+    admin.remove_broker(broker).await?;
     let removed = Removed { broker: id };
     let sentence = format!("removed broker {id} from the cluster; its process will exit");
     globals.output().item("cluster.remove", &removed, |_| Page::new().sentence(sentence))?;

@@ -234,7 +234,7 @@ async fn create(link: &Link, topic: &Planned) -> Result<(), Error> {
         name: topic.name.clone(),
         partitions: topic.partitions,
         configs: topic.configs.clone(),
-        unreachable: link.cluster.dead_brokers(),
+        unreachable: link.cluster.unsuitable_brokers(None),
     };
     link.change(creation).await?;
     info!(
@@ -248,7 +248,7 @@ async fn create(link: &Link, topic: &Planned) -> Result<(), Error> {
 
 async fn grow(link: &Link, id: TopicId, topic: &Planned) -> Result<(), Error> {
     let partitions = topic.partitions;
-    let unreachable = link.cluster.dead_brokers();
+    let unreachable = link.cluster.unsuitable_brokers(None);
     propose(
         &link.cluster,
         &Command::AddPartitions { topic: id, partitions, rotation: partitions, unreachable },

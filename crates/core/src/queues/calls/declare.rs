@@ -239,8 +239,10 @@ impl Queues {
         if spreads_keys && cluster.machine().feature_level() >= FeatureLevel::PROTECTION {
             topic.configs.extend([(KEY_HASH_CONFIG.to_owned(), "murmur2".to_owned())]);
         }
-        (topic.rotation, topic.unreachable) =
-            ((session.core.env.node.entropy)() as u32, cluster.dead_brokers());
+        (topic.rotation, topic.unreachable) = (
+            (session.core.env.node.entropy)() as u32,
+            cluster.unsuitable_brokers(topic.replication_factor),
+        );
         // Keep an invalid topic out of the metadata log.
         if tidelog_types::TopicName::new(&new.topic).is_err() || new.partitions.is_some() {
             cluster

@@ -55,6 +55,10 @@ audited! {
         |it| [()], |()| Change::topic("SetReplicationFactor", &it.topic, format!("factor={}", it.replication_factor));
     RebalancePartitionsRequest -> RebalancePartitionsResponse unless validate_only:
         |it| [()], |()| Change::cluster("RebalancePartitions", "");
+    CancelRebalanceRequest -> CancelRebalanceResponse:
+        |it| [it], |_| Change::cluster("CancelRebalance", "");
+    AlterClusterSettingsRequest -> AlterClusterSettingsResponse unless validate_only:
+        |it| [()], |()| Change::cluster("AlterClusterSettings", format_configs(it.settings.iter().map(|one| (&*one.name, one.value.as_deref()))));
     UnsafeRecoverRequest -> UnsafeRecoverResponse unless validate_only:
         |it| [()], |()| Change::cluster("UnsafeRecover", format!("lost={:?}", it.lost_broker_ids));
     FinalizeUpgradeRequest -> FinalizeUpgradeResponse unless validate_only:

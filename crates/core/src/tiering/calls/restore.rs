@@ -104,7 +104,7 @@ pub(crate) async fn restore_topic(
         topic: new_id,
         name: name.clone(),
         gap: offset_gap(request.offset_gap)?,
-        unreachable: cx.cluster.dead_brokers(),
+        unreachable: cx.cluster.unsuitable_brokers(None),
     };
     let (_, after) = machine
         .preview(&Command::ChangeTiering { change: change.clone() }, cx.core.now())
@@ -261,7 +261,11 @@ async fn start(cx: &Context, backup: &Machine, gap: u64, plan: RestorePlan) -> R
         planned(
             cx,
             plan,
-            TieringChange::RestoreCluster { token, gap, unreachable: cx.cluster.dead_brokers() },
+            TieringChange::RestoreCluster {
+                token,
+                gap,
+                unreachable: cx.cluster.unsuitable_brokers(None),
+            },
         )?,
     )
     .await

@@ -59,6 +59,17 @@ pub(super) fn complete_software(machine: &Machine, brokers: &mut [Broker]) {
     }
 }
 
+/// Fills in each broker's disk, and whether it votes on the metadata.
+pub(super) fn complete_capacity(cluster: &Cluster, brokers: &mut [Broker]) {
+    let (disks, voters) = (cluster.disks(), cluster.metadata.raft_status().voters);
+    for broker in brokers {
+        let disk = disks.get(&BrokerId(broker.id));
+        broker.disk_used_bytes = disk.map(|disk| disk.used());
+        broker.disk_free_bytes = disk.map(|disk| disk.free);
+        broker.is_voter = Some(voters.iter().any(|node| node.broker.0 == broker.id));
+    }
+}
+
 /// Fills in the current leader and the state of the replicas of each partition.
 pub(super) fn complete_topic(
     session: &Session,

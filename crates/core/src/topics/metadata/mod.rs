@@ -13,7 +13,9 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::ErrorCode;
 
-use self::describe::{complete_brokers, complete_software, complete_topic, count_replicas};
+use self::describe::{
+    complete_brokers, complete_capacity, complete_software, complete_topic, count_replicas,
+};
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Phase, unknown_topic};
 use crate::request::{at_most, invalid, size, view_failed};
@@ -54,6 +56,7 @@ impl Session {
         if self.may_describe(Resource::Cluster) {
             count_replicas(&machine, &mut brokers);
             complete_software(&machine, &mut brokers);
+            complete_capacity(&cluster, &mut brokers);
         }
         response.feature_level = machine.feature_level().0;
         response.feature_level_common = machine.newest_common_level().0;

@@ -14,7 +14,7 @@ use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{Probe, RaftResponse, StreamHello};
 use tidelog_types::sync::{MutexExt, RwLockExt};
-use tidelog_types::{NodeId, Timestamp};
+use tidelog_types::{DiskUsage, NodeId, Timestamp};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
@@ -132,6 +132,7 @@ struct Observed {
     is_restarting: bool,
     pace: Pace,
     round_trips: RoundTrips,
+    disk: Option<DiskUsage>,
     low_on_space: bool,
     rejects_records: bool,
     clock_in_doubt: bool,
@@ -228,6 +229,11 @@ impl Peer {
         RequestBody::Probe(Probe { reachability: Some(self.sinks.reachability.own_report()) })
     }
 
+    /// The disk in the peer's last probe response.
+    pub(super) fn disk(&self) -> Option<DiskUsage> {
+        self.observed.locked().disk
+    }
+
     /// Whether the peer's last probe response reported a nearly full disk.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.observed.locked().low_on_space
@@ -299,6 +305,12 @@ impl Peer {
     /// failure of the peer, however quick the restart was.
     fn record_probe(&self, response: &RaftResponse, run: &mut Option<u64>) {
         let Some(ResponseBody::Probe(reply)) = &response.body else { return };
+        self.observed.locked().disk = reply.disk.map(|disk| DiskUsage {
+            total: disk.total_bytes,
+            free: disk.free_bytes,
+            reserve: disk.reserve_bytes,
+            file_system: disk.file_system,
+        });
         self.observed.locked().low_on_space = reply.low_on_space;
         self.observed.locked().rejects_records = reply.rejects_records;
         match reply.below_free_min.unwrap_or(reply.rejects_records) {

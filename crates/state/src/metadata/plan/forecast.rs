@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::BrokerId;
 
-use super::{Machine, PlanInputs, evacuate};
+use super::layout::Layout;
+use super::{Facts, Machine, Mark, plan_evacuation};
 
 /// A prediction of where one broker's replicas would go if they were moved to other brokers.
 ///
@@ -35,10 +36,16 @@ pub fn forecast_rebuild(
     live: &BTreeSet<BrokerId>,
     takers: &BTreeSet<BrokerId>,
 ) -> BTreeMap<BrokerId, RebuildForecast> {
-    let takers = takers.difference(from).copied().collect();
-    let inputs = PlanInputs { takers: &takers, bytes: &BTreeMap::new(), moves_max: usize::MAX };
-    let plan = evacuate(machine, from, inputs).moves.into_iter();
-    let planned: BTreeMap<_, _> = plan.map(|one| (one.group, one.replicas)).collect();
+    let (live, takers, lost) = (live.clone(), takers.clone(), from.clone());
+    forecast(machine, &Facts { live, takers, lost, ..Facts::default() })
+}
+
+/// Predicts the result of rebuilding the replicas of the lost brokers.
+#[must_use]
+pub fn forecast(machine: &Machine, facts: &Facts) -> BTreeMap<BrokerId, RebuildForecast> {
+    let (from, live) = (&facts.lost, &facts.live);
+    let plan = plan_evacuation(machine, facts).moves.into_iter();
+    let planned: BTreeMap<_, _> = plan.map(|one| (one.to.group, one.to.replicas)).collect();
     let mut all: BTreeMap<_, _> = from.iter().map(|id| (*id, RebuildForecast::default())).collect();
     for (group, partition) in machine.live_partitions() {
         let after = planned.get(&group).unwrap_or(&partition.replicas);
@@ -62,4 +69,28 @@ pub fn forecast_rebuild(
         }
     }
     all
+}
+
+/// The broker whose loss would leave the most bytes without room, and those bytes. It is an estimate from
+/// the sums of bytes and of room.
+#[must_use]
+pub fn worst_loss(machine: &Machine, facts: &Facts) -> Option<(BrokerId, u64)> {
+    let layout = Layout::new(machine, facts);
+    let active = || (0..layout.hosts.len()).filter(|host| layout.hosts[*host].is_active);
+    let brokers = active().count();
+    let missing = |lost: usize| {
+        let placements = layout.hosts[lost].replicas.iter().map(|at| &layout.placements[*at]);
+        // A partition with one replica is gone, and one that is on every broker has nowhere to go.
+        let rebuilt = placements.filter(|it| (2..brokers).contains(&it.replicas.len()));
+        let needed: u64 = rebuilt.map(|placement| placement.bytes).sum();
+        let mut rooms = BTreeMap::new();
+        for host in active().filter(|host| *host != lost) {
+            let room = layout.room(host).filter(|_| !layout.shares_disk(host, lost))?;
+            let free = Mark::Restore.on(&room.usage, machine).saturating_sub(room.eventual());
+            rooms.insert(layout.hosts[host].disk, free);
+        }
+        Some((needed.saturating_sub(rooms.into_values().sum()), layout.hosts[lost].id))
+    };
+    let (bytes, broker) = active().filter_map(missing).max()?;
+    (bytes > 0).then_some((broker, bytes))
 }

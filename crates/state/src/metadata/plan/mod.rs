@@ -1,42 +1,95 @@
-//! Plans partition moves that empty brokers, add replicas or balance the cluster.
+//! The one planner for all partition moves.
 //!
-//! Planning changes nothing: the caller proposes the resulting moves. Besides the metadata, the
-//! planner needs facts that are not replicated, such as which brokers are alive and how large the
-//! partitions are.
+//! Planning is a pure function of the metadata and of [`Facts`] that are not replicated. It changes
+//! nothing: the caller proposes the moves. The goals are, in this order:
+//!
+//! | Goal | Module | May fill a disk to |
+//! |---|---|---|
+//! | Redirect or revert the moves that cannot finish | `evacuation` | as the original move |
+//! | Replace the replicas of lost brokers, and then of draining ones | `evacuation` | 90 % |
+//! | Relieve the disks above 85 %, down to 75 % | `relief` | 80 % |
+//! | Spread each partition over racks | `spread` | 80 % |
+//! | Widen the coordinators | `replication_factor` | any, because they are small |
+//! | Even out each topic's replicas, all replicas, the bytes and the leaders | `spread`, `bytes`, `leaders` | 75 % |
+//!
+//! # Invariants
+//!
+//! - A move has room even if no other move frees any (`room`). So any subset of a plan is safe to start.
+//! - Only a necessary move spreads a partition over fewer racks.
+//! - Each step of evening out improves one measure and worsens no earlier one, and it fills no disk
+//!   far enough to be relieved. So the moves end while the facts are constant.
+//! - Evening out never undoes a move of the last hour, or an operator's assignment, unless an operator
+//!   asks for a rebalance.
 
+mod bytes;
+mod evacuation;
 mod forecast;
-mod rebalance;
+mod layout;
+mod leaders;
+mod pace;
+mod released;
+mod relief;
 mod replication_factor;
+mod room;
+mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{BrokerId, NodeId, RaftGroupId, TopicId};
+use tidelog_types::{BrokerId, DiskUsage, RaftGroupId, Timestamp, TopicId};
 
-pub use forecast::{RebuildForecast, forecast_rebuild};
-pub use rebalance::{rebalance, respread};
-pub use replication_factor::change_replication_factor;
+pub use self::evacuation::reverts;
+pub use self::forecast::{RebuildForecast, forecast, forecast_rebuild, worst_loss};
+use self::layout::Layout;
+pub use self::released::{
+    Plan, PlanInputs, change_replication_factor, evacuate, rebalance, respread, widen,
+};
+pub use self::replication_factor::plan_replication_factor;
+pub use self::room::{Mark, check_room};
+use super::{Machine, MoveReason, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX};
 
-use super::leaders::LeaderRacks;
-use super::{Broker, Machine, PartitionMove};
-
-/// The planner's inputs besides the metadata.
-#[derive(Clone, Copy, Debug)]
-pub struct PlanInputs<'a> {
-    /// The brokers that can receive replicas: those that are alive and not draining.
-    pub takers: &'a BTreeSet<BrokerId>,
+/// What the planner needs to know besides the metadata.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The reachable brokers.
+    pub live: BTreeSet<BrokerId>,
+    /// The live brokers that can take a replica if their disk has room.
+    pub takers: BTreeSet<BrokerId>,
+    /// The brokers whose replicas must be rebuilt.
+    pub lost: BTreeSet<BrokerId>,
+    /// The brokers that will never return. Even partitions without a quorum leave them.
+    pub written_off: BTreeSet<BrokerId>,
+    /// The brokers' disks. A missing one limits nothing.
+    pub disks: BTreeMap<BrokerId, DiskUsage>,
     /// The log size of each partition. A missing partition counts as empty.
-    pub bytes: &'a BTreeMap<RaftGroupId, u64>,
-    /// The maximum number of partitions to move.
-    pub moves_max: usize,
+    pub bytes: BTreeMap<RaftGroupId, u64>,
+    /// The bytes that each new replica has received.
+    pub copied: BTreeMap<(RaftGroupId, BrokerId), u64>,
+    /// The new replicas that cannot be completed.
+    pub blocked: BTreeSet<(RaftGroupId, BrokerId)>,
+    /// The time.
+    pub now: Timestamp,
 }
 
-/// A list of moves, and their effect on the brokers that can receive replicas.
+/// The goals that the controller pursues besides the necessary ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Goals {
+    /// Whether to relieve full disks.
+    pub relief: bool,
+    /// Whether to spread the partitions that depend on one rack.
+    pub racks: bool,
+    /// Whether to even out the load.
+    pub evenness: bool,
+}
+
+/// The result of planning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
-    /// The new replica assignment of each partition that changes.
-    pub moves: Vec<PartitionMove>,
-    /// Each broker's load before and after the moves.
+pub struct Proposal {
+    /// The moves, most urgent first.
+    pub moves: Vec<PlannedMove>,
+    /// The load of each live broker that stays, before and after the moves.
     pub loads: BTreeMap<BrokerId, (Load, Load)>,
+    /// The goals that the plan does not meet.
+    pub shortfalls: Vec<Shortfall>,
 }
 
 /// A broker's load according to the replica assignments, as if all moves had finished.
@@ -50,220 +103,69 @@ pub struct Load {
     pub leaders: u64,
 }
 
-/// Plans moving all replicas off the brokers in `from`. Each replica goes to the least loaded
-/// broker in the rack that has the fewest replicas of its partition.
-///
-/// Skips replicas that no broker can take, and partitions that have never had a leader.
+/// A goal that cannot be met.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortfall {
+    /// The goal.
+    pub reason: MoveReason,
+    /// The broker that keeps replicas. For evenness, the broker that gets too few.
+    pub broker: BrokerId,
+    /// What stands in the way.
+    pub obstacle: Obstacle,
+    /// The number of replicas that stay.
+    pub replicas: u32,
+    /// The bytes that stay.
+    pub bytes: u64,
+}
+
+/// Why a replica cannot move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    /// No suitable broker has room.
+    Room,
+    /// Every live broker that could take it has a replica already.
+    Brokers,
+    /// The partition has no quorum.
+    Quorum,
+}
+
+/// Plans the moves that the controller should start now.
 #[must_use]
-pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, inputs: PlanInputs<'_>) -> Plan {
-    let mut planner = Planner::new(machine, inputs);
-    for at in 0..planner.placements.len() {
-        if !planner.can_move(1) {
-            break;
-        }
-        let leaving: Vec<_> = planner.placements[at]
-            .replicas
-            .iter()
-            .copied()
-            .filter(|id| from.contains(id))
-            .collect();
-        for old in leaving {
-            if let Some(new) = planner.best_for(at, Some(old)) {
-                planner.relocate(at, old, new);
-            }
-        }
+pub fn next_moves(machine: &Machine, facts: &Facts, goals: Goals) -> Proposal {
+    let mut layout = Layout::new(machine, facts);
+    layout.unblock();
+    layout.evacuate();
+    if goals.relief {
+        layout.relieve();
     }
-    planner.plan()
+    if goals.racks {
+        layout.spread_essential_racks();
+    }
+    layout.widen(TopicId::CONSUMER_GROUPS, REPLICATION_FACTOR_DEFAULT_MAX as usize);
+    // Evening out goes in waves, so that each starts from a settled layout.
+    if goals.evenness && layout.is_quiet() {
+        layout.plan_wave();
+    }
+    layout.finish_paced()
 }
 
-/// Plans adding replicas until each partition of `topic` has `replicas` of them.
-///
-/// Skips a partition if too few brokers are available to reach that count. Adding only some
-/// replicas can lower availability: with two replicas instead of one, a quorum needs both. Also
-/// skips a partition that has a replica on a dead or draining broker, or on any other broker
-/// outside `inputs.takers`.
+/// Plans all moves of an operator's rebalance, for up to `moves_max` partitions.
 #[must_use]
-pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, inputs: PlanInputs<'_>) -> Plan {
-    let mut planner = Planner::new(machine, inputs);
-    for at in 0..planner.placements.len() {
-        let placement = &planner.placements[at];
-        let stays = placement.replicas.iter().all(|id| inputs.takers.contains(id));
-        let free = inputs.takers.iter().filter(|id| planner.can_host(at, **id)).count();
-        let is_enough = placement.replicas.len() + free >= replicas;
-        if placement.group.topic != topic || !stays || !is_enough || !planner.can_move(1) {
-            continue;
-        }
-        while planner.placements[at].replicas.len() < replicas
-            && let Some(new) = planner.best_for(at, None)
-        {
-            planner.add(at, new);
-        }
-    }
-    planner.plan()
+pub fn plan_rebalance(machine: &Machine, facts: &Facts, moves_max: usize) -> Proposal {
+    let mut layout = Layout::new(machine, facts);
+    (layout.moves_max, layout.is_requested) = (moves_max, true);
+    layout.relieve();
+    layout.spread_racks();
+    layout.even_replicas();
+    while layout.even_bytes() && layout.even_replicas() {}
+    layout.even_leaders();
+    layout.finish()
 }
 
-/// A partition with its current and planned replicas.
-#[derive(Debug)]
-struct Placement<'a> {
-    leader_racks: LeaderRacks<'a>,
-    group: RaftGroupId,
-    before: Vec<BrokerId>,
-    replicas: Vec<BrokerId>,
-    bytes: u64,
-    /// Brokers that cannot take a replica because they are still deleting their old one.
-    deleting: Vec<BrokerId>,
-}
-
-/// A plan in progress: all movable partitions, and the broker loads that result.
-#[derive(Debug)]
-struct Planner<'a> {
-    placements: Vec<Placement<'a>>,
-    loads: BTreeMap<BrokerId, Load>,
-    loads_before: BTreeMap<BrokerId, Load>,
-    /// Each broker's rack. A broker without a rack counts as its own rack.
-    racks: BTreeMap<BrokerId, (Option<&'a str>, Option<BrokerId>)>,
-    moves_max: usize,
-    /// The number of partitions that the plan moves so far.
-    moved: usize,
-}
-
-impl<'a> Planner<'a> {
-    fn new(machine: &'a Machine, inputs: PlanInputs<'_>) -> Self {
-        let rack = |broker: &'a Broker| {
-            let rack = broker.rack.as_deref();
-            (broker.id, (rack, rack.is_none().then_some(broker.id)))
-        };
-        let deletes = |node: NodeId| machine.broker(node.broker).map(Broker::node) == Some(node);
-        let placements =
-            machine.live_partitions().filter(|(_, partition)| !partition.is_creating());
-        let placements = placements.map(|(group, partition)| Placement {
-            leader_racks: machine.leader_racks(group.topic),
-            group,
-            before: partition.replicas.clone(),
-            replicas: partition.replicas.clone(),
-            bytes: inputs.bytes.get(&group).copied().unwrap_or_default(),
-            deleting: partition
-                .leaving
-                .iter()
-                .filter(|leaving| leaving.released && deletes(leaving.node))
-                .map(|leaving| leaving.node.broker)
-                .collect(),
-        });
-        let mut planner = Self {
-            placements: placements.collect(),
-            loads: inputs.takers.iter().map(|id| (*id, Load::default())).collect(),
-            loads_before: BTreeMap::new(),
-            racks: machine.brokers().map(rack).collect(),
-            moves_max: inputs.moves_max,
-            moved: 0,
-        };
-        for placement in &planner.placements {
-            for id in &placement.replicas {
-                if let Some(load) = planner.loads.get_mut(id) {
-                    load.replicas += 1;
-                    load.bytes += placement.bytes;
-                }
-            }
-        }
-        planner.count_leaders();
-        planner.loads_before = planner.loads.clone();
-        planner
-    }
-
-    /// Returns the plan, with a move for each partition whose replicas changed.
-    fn plan(mut self) -> Plan {
-        self.count_leaders();
-        let moved =
-            self.placements.into_iter().filter(|placement| placement.replicas != placement.before);
-        let moves =
-            moved.map(|Placement { group, replicas, .. }| PartitionMove { group, replicas });
-        let both =
-            self.loads_before.into_iter().map(|(id, before)| (id, (before, self.loads[&id])));
-        Plan { moves: moves.collect(), loads: both.collect() }
-    }
-
-    /// The replicas of a partition in the earliest rack of `leader.racks` that has one, or else all.
-    /// The first is the preferred leader.
-    fn leader_candidates(&self, at: usize) -> impl Iterator<Item = BrokerId> {
-        let Placement { replicas, leader_racks, .. } = &self.placements[at];
-        let rank = move |id: &BrokerId| leader_racks.rank(self.racks.get(id)?.0);
-        let best = replicas.iter().filter_map(rank).min();
-        replicas.iter().copied().filter(move |id| rank(id) == best)
-    }
-
-    fn leader(&self, at: usize) -> BrokerId {
-        self.leader_candidates(at).next().expect("a partition has a replica")
-    }
-
-    /// Counts each broker's preferred leaderships again, after replicas have moved.
-    fn count_leaders(&mut self) {
-        self.loads.values_mut().for_each(|load| load.leaders = 0);
-        for at in 0..self.placements.len() {
-            let leader = self.leader(at);
-            self.loads.entry(leader).and_modify(|load| load.leaders += 1);
-        }
-    }
-
-    /// Whether the plan can move `more` additional partitions without exceeding its limit,
-    /// `moves_max`.
-    fn can_move(&self, more: usize) -> bool {
-        self.moved + more <= self.moves_max
-    }
-
-    /// Changes a partition's planned replicas, and updates the count of moved partitions.
-    fn change(&mut self, at: usize, change: impl FnOnce(&mut Vec<BrokerId>)) {
-        let placement = &mut self.placements[at];
-        let moved = placement.replicas != placement.before;
-        change(&mut placement.replicas);
-        self.moved += usize::from(placement.replicas != placement.before);
-        self.moved -= usize::from(moved);
-    }
-
-    /// Counts the replicas of the partition at index `at` that are in the same rack as `broker`.
-    /// The replica on the broker `without` is not counted.
-    fn in_rack_of(&self, at: usize, broker: BrokerId, without: Option<BrokerId>) -> usize {
-        let others = self.placements[at].replicas.iter().filter(|id| Some(**id) != without);
-        others.filter(|id| self.racks.get(id) == self.racks.get(&broker)).count()
-    }
-
-    fn can_host(&self, at: usize, broker: BrokerId) -> bool {
-        let placement = &self.placements[at];
-        !placement.replicas.contains(&broker) && !placement.deleting.contains(&broker)
-    }
-
-    /// Picks the best broker for a new replica of the partition at index `at`. `old` is the broker
-    /// whose replica it replaces, if any.
-    fn best_for(&self, at: usize, old: Option<BrokerId>) -> Option<BrokerId> {
-        let free = self.loads.iter().filter(|(id, _)| self.can_host(at, **id));
-        let key = |(id, load): &(&BrokerId, &Load)| {
-            (self.in_rack_of(at, **id, old), load.replicas, load.bytes, **id)
-        };
-        free.min_by_key(key).map(|(id, _)| *id)
-    }
-
-    /// Adds a replica at the end of the partition's list.
-    fn add(&mut self, at: usize, new: BrokerId) {
-        self.change(at, |replicas| replicas.push(new));
-        let bytes = self.placements[at].bytes;
-        if let Some(load) = self.loads.get_mut(&new) {
-            load.replicas += 1;
-            load.bytes += bytes;
-        }
-    }
-
-    /// Moves a replica from `old` to `new`, keeping its position in the list.
-    fn relocate(&mut self, at: usize, old: BrokerId, new: BrokerId) {
-        let placement = &self.placements[at];
-        let n = placement.replicas.iter().position(|id| *id == old).expect("it holds a replica");
-        let bytes = placement.bytes;
-        self.change(at, |replicas| replicas[n] = new);
-        if let Some(load) = self.loads.get_mut(&old) {
-            load.replicas -= 1;
-            load.bytes -= bytes;
-        }
-        if let Some(load) = self.loads.get_mut(&new) {
-            load.replicas += 1;
-            load.bytes += bytes;
-        }
-    }
+/// Plans all moves that empty the lost and the draining brokers.
+#[must_use]
+pub fn plan_evacuation(machine: &Machine, facts: &Facts) -> Proposal {
+    let mut layout = Layout::new(machine, facts);
+    layout.evacuate();
+    layout.finish()
 }

@@ -1,12 +1,12 @@
 //! Plans the moves that change a topic's replication factor.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode};
+use tidelog_types::{ErrorCode, TopicId};
 
-use super::{Plan, PlanInputs, Planner};
-use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Rejection, Topic};
+use super::layout::Layout;
+use super::{Facts, Mark, Proposal};
+use crate::metadata::{Machine, MoveReason, Partition, REPLICATION_FACTOR_MAX, Rejection, Topic};
 
 /// Plans the moves that give every partition of `topic` exactly `factor` replicas.
 ///
@@ -14,43 +14,35 @@ use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Rejection, Top
 /// necessary. A new replica goes to the least loaded broker in the rack that has the fewest
 /// replicas of the partition. The replica to remove is chosen by these criteria, in order:
 ///
-/// 1. Its broker is not in `live`.
+/// 1. Its broker is down.
 /// 2. It is still catching up.
 /// 3. Its broker takes no new replicas, because it is draining or low on disk space.
 /// 4. Its rack has the most replicas of the partition.
 /// 5. It is not the preferred leader.
 /// 6. Its broker is the most loaded.
 ///
-/// The plan covers the whole topic, whatever `inputs.moves_max` is.
-///
 /// # Errors
 /// If the factor is out of range, a partition hasn't elected its first leader, or too few brokers
 /// can take a replica.
-pub fn change_replication_factor(
+pub fn plan_replication_factor(
     machine: &Machine,
+    facts: &Facts,
     topic: &Topic,
     factor: u32,
-    live: &BTreeSet<BrokerId>,
-    inputs: PlanInputs<'_>,
-) -> Result<Plan, Rejection> {
+) -> Result<Proposal, Rejection> {
     check_request(topic, factor)?;
-    let factor = factor as usize;
-    let mut planner = Planner::new(machine, inputs);
-    for at in 0..planner.placements.len() {
-        let group = planner.placements[at].group;
-        let Some(partition) = machine.partition(group).filter(|_| group.topic == topic.id) else {
-            continue;
-        };
-        while planner.placements[at].replicas.len() > factor {
-            let position = planner.least_useful(at, partition, live);
-            planner.remove(at, position);
+    let (mut layout, factor) = (Layout::new(machine, facts), factor as usize);
+    for at in layout.placements_of(topic.id) {
+        while layout.placements[at].replicas.len() > factor {
+            let mut replicas = layout.placements[at].replicas.clone();
+            replicas.remove(layout.least_useful(at));
+            layout.assign(at, replicas, MoveReason::Factor);
         }
-        while planner.placements[at].replicas.len() < factor {
-            let new = planner.best_for(at, None);
-            planner.add(at, new.ok_or_else(|| planner.too_few_brokers(at, factor, machine))?);
+        if !layout.grow(at, factor) {
+            return Err(layout.too_few_brokers(at, factor));
         }
     }
-    Ok(planner.plan())
+    Ok(layout.finish())
 }
 
 fn check_request(topic: &Topic, factor: u32) -> Result<(), Rejection> {
@@ -66,46 +58,61 @@ fn check_request(topic: &Topic, factor: u32) -> Result<(), Rejection> {
     Ok(())
 }
 
-impl Planner<'_> {
-    /// Picks the replica to remove when lowering the replication factor, and returns its position
-    /// in the replica list. Replicas on dead brokers go first, then those that are not voters.
-    fn least_useful(&self, at: usize, partition: &Partition, live: &BTreeSet<BrokerId>) -> usize {
-        let usefulness = |(position, id): &(usize, &BrokerId)| {
-            let is_voter = partition.voters.iter().any(|node| node.broker == **id);
-            let load = self.loads.get(id).map(|load| (load.replicas, load.bytes));
-            let in_rack = self.in_rack_of(at, **id, None);
-            let is_preferred_leader = self.placements[at].replicas[*position] == self.leader(at);
-            let (is_live, takes_replicas) = (live.contains(id), load.is_some());
-            (
-                is_live,
-                is_voter,
-                takes_replicas,
-                Reverse(in_rack),
-                is_preferred_leader,
-                Reverse(load),
-            )
-        };
-        let replicas = self.placements[at].replicas.iter().enumerate();
-        replicas.min_by_key(usefulness).expect("a partition has a replica").0
-    }
-
-    /// Removes a replica. If it was the preferred leader, the next replica takes that role.
-    fn remove(&mut self, at: usize, position: usize) {
-        let (old, bytes) = (self.placements[at].replicas[position], self.placements[at].bytes);
-        self.change(at, |replicas| replicas.retain(|id| *id != old));
-
-        if let Some(load) = self.loads.get_mut(&old) {
-            load.replicas -= 1;
-            load.bytes -= bytes;
+impl Layout<'_> {
+    /// Adds replicas to the partitions of `topic` whose brokers all stay, if they can get `factor`. Adding
+    /// only some can lower availability: with two replicas instead of one, a quorum needs both.
+    pub(super) fn widen(&mut self, topic: TopicId, factor: usize) {
+        for at in self.placements_of(topic) {
+            let before = self.placements[at].replicas.clone();
+            let stays = before.iter().all(|host| self.hosts[*host].takes);
+            if stays && self.can_move(1) && !self.grow(at, factor) {
+                self.assign(at, before, MoveReason::Factor);
+            }
         }
     }
 
-    /// Explains why a partition that already uses every eligible broker cannot reach `factor`.
-    fn too_few_brokers(&self, at: usize, factor: usize, machine: &Machine) -> Rejection {
+    fn placements_of(&self, topic: TopicId) -> std::ops::Range<usize> {
+        let found = self.topics.binary_search_by_key(&topic, |topic| topic.id);
+        found.map_or(0..0, |topic| self.topics[topic].placements.clone())
+    }
+
+    /// Adds replicas at the end of the list, and returns whether the partition has `factor`.
+    fn grow(&mut self, at: usize, factor: usize) -> bool {
+        while self.placements[at].replicas.len() < factor {
+            let Some(new) = self.best_target(at, None, Mark::Reserve) else { return false };
+            let mut replicas = self.placements[at].replicas.clone();
+            replicas.push(new);
+            self.assign(at, replicas, MoveReason::Factor);
+        }
+        true
+    }
+
+    /// The position of the replica to remove.
+    fn least_useful(&self, at: usize) -> usize {
         let placement = &self.placements[at];
-        let name = machine.partition_name(placement.group);
-        let deleting = placement.deleting.iter().filter(|id| self.loads.contains_key(id)).count();
-        let possible = placement.replicas.len() + deleting;
+        let usefulness = |position: &usize| {
+            let index = placement.replicas[*position];
+            let host = &self.hosts[index];
+            (
+                self.facts.live.contains(&host.id),
+                placement.partition.voters.iter().any(|node| node.broker == host.id),
+                host.takes,
+                Reverse(self.in_rack_of(at, index, None)),
+                index == self.leader(at),
+                Reverse((host.replicas.len(), host.bytes)),
+            )
+        };
+        (0..placement.replicas.len()).min_by_key(usefulness).expect("a partition has a replica")
+    }
+
+    /// Explains why a partition that already uses every broker with room cannot reach `factor`.
+    fn too_few_brokers(&self, at: usize, factor: usize) -> Rejection {
+        let placement = &self.placements[at];
+        let name = self.machine.partition_name(placement.group);
+        let deletes = |host: &usize| {
+            self.hosts[*host].takes && !placement.replicas.contains(host) && !self.lacks(at, *host)
+        };
+        let possible = placement.replicas.len() + (0..self.hosts.len()).filter(deletes).count();
         if possible >= factor {
             let message =
                 format!("a broker is still deleting its old replica of {name}: try again");

@@ -270,6 +270,10 @@ pub(super) fn rows() -> Vec<Row> {
         "ScrubPartition" Admin.scrub_partition(with!(ScrubPartitionRequest { partition: partition() })), alter;
         "UnsafeRecover" Admin.unsafe_recover(with!(UnsafeRecoverRequest { validate_only: true })), alter;
         "RebalancePartitions" Admin.rebalance_partitions(with!(RebalancePartitionsRequest { validate_only: true })), alter;
+        "CancelRebalance" Admin.cancel_rebalance(CancelRebalanceRequest::default()), alter;
+        "DescribeBalancer" Admin.describe_balancer(DescribeBalancerRequest {}), describe;
+        "DescribeClusterSettings" Admin.describe_cluster_settings(DescribeClusterSettingsRequest {}), [on_cluster(DescribeConfigs)];
+        "AlterClusterSettings" Admin.alter_cluster_settings(AlterClusterSettingsRequest::default()), [on_cluster(AlterConfigs)];
         "DrainBroker" Admin.drain_broker(DrainBrokerRequest::default()), alter;
         "RemoveBroker" Admin.remove_broker(RemoveBrokerRequest::default()), alter;
         "ReplaceBroker" Brokers.replace_broker(ReplaceBrokerRequest::default()), alter;

@@ -1,0 +1,162 @@
+//! Finds the brokers that have room for new replicas, and collects the planner's facts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tidelog_proto::v1::{DescribeReplicasRequest, HostedReplica};
+use tidelog_state::metadata::plan::{Facts, Mark};
+use tidelog_state::metadata::{Broker, Machine, REPLICATION_FACTOR_DEFAULT_MAX};
+use tidelog_types::{BrokerId, DiskUsage, PartitionId, RaftGroupId};
+
+use super::Cluster;
+
+/// How long another broker may take to list its replicas. After that, their peers' sizes must do.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The facts for a plan, and the new replicas that wait for disk space.
+#[derive(Debug)]
+pub(crate) struct Survey {
+    pub(crate) facts: Facts,
+    pub(crate) waiting: BTreeSet<(RaftGroupId, BrokerId)>,
+}
+
+impl Cluster {
+    /// The disks of the live brokers, where their sizes are known.
+    pub(crate) fn disks(&self) -> BTreeMap<BrokerId, DiskUsage> {
+        self.node.disks().into_iter().map(|(node, usage)| (node.broker, usage)).collect()
+    }
+
+    /// What this broker knows without asking the others. It includes no partition's size.
+    pub(crate) fn local_facts(&self, machine: &Machine) -> Facts {
+        let (live, low) = (self.live_brokers(), self.node.low_on_space());
+        let takes = |broker: &&Broker| {
+            !broker.addresses.is_empty()
+                && live.contains(&broker.id)
+                && !low.contains(&broker.node())
+        };
+        let takers = machine.eligible_brokers().filter(takes).map(|broker| broker.id).collect();
+        Facts { live, takers, disks: self.disks(), now: self.node.now(), ..Facts::default() }
+    }
+
+    /// Asks all live brokers for the sizes of their replicas. A partition's size is its largest replica's.
+    pub(crate) async fn survey_replicas(&self) -> Survey {
+        let request = DescribeReplicasRequest {};
+        let replies = self.ask_all(self.live_brokers(), &request, RESPONSE_TIMEOUT).await;
+        let others = replies.responses.into_iter().map(|(id, response)| (id, response.replicas));
+        let machine = self.machine();
+        let mut survey = Survey { facts: self.local_facts(&machine), waiting: BTreeSet::new() };
+        for (id, replicas) in others.chain([(self.me.broker, self.hosted_replicas())]) {
+            replicas.iter().for_each(|replica| survey.add(&machine, id, replica));
+            tokio::task::yield_now().await;
+        }
+        survey
+    }
+
+    /// Describes this broker's replicas.
+    pub(crate) fn hosted_replicas(&self) -> Vec<HostedReplica> {
+        let waiting = BTreeSet::from_iter(self.node.waiting_for_space());
+        let hosted = self.hosted.all().into_iter().map(|replica| HostedReplica {
+            topic: replica.topic.to_string(),
+            partition: replica.group.partition.0,
+            log_bytes: replica.log_bytes(),
+            out_of_service: replica.is_out_of_service(),
+            waits_for_space: waiting.contains(&replica.group),
+        });
+        hosted.collect()
+    }
+
+    /// The brokers that should get no replica of a new partition: the dead ones, and those with full disks
+    /// as far as the others suffice for the replication `factor`.
+    pub(crate) fn unsuitable_brokers(&self, factor: Option<u32>) -> Vec<BrokerId> {
+        let (machine, dead) = (self.machine(), self.dead_brokers());
+        let (low, disks) = (self.node.low_on_space(), self.disks());
+        let host = |broker: &'_ Broker| {
+            let is_high = |disk: &DiskUsage| disk.used() > Mark::High.on(disk, &machine);
+            let fill =
+                match (low.contains(&broker.node()), disks.get(&broker.id).is_some_and(is_high)) {
+                    (true, _) => Fill::Full,
+                    (false, true) => Fill::High,
+                    (false, false) => Fill::Normal,
+                };
+            Host { id: broker.id, rack: broker.rack.clone(), fill }
+        };
+        let live = machine.eligible_brokers().filter(|broker| !dead.contains(&broker.id));
+        let factor = factor.unwrap_or(REPLICATION_FACTOR_DEFAULT_MAX) as usize;
+        let avoided = too_full(live.map(host).collect(), factor);
+        dead.into_iter().chain(avoided).collect()
+    }
+}
+
+impl Survey {
+    fn add(&mut self, machine: &Machine, id: BrokerId, replica: &HostedReplica) {
+        let Some(topic) = machine.topic_by_name(&replica.topic) else { return };
+        let group = RaftGroupId::new(topic.id, PartitionId(replica.partition));
+        let bytes = self.facts.bytes.entry(group).or_default();
+        *bytes = replica.log_bytes.max(*bytes);
+        if machine.partition(group).is_some_and(|it| machine.arriving(it).any(|new| new == id)) {
+            self.facts.copied.insert((group, id), replica.log_bytes);
+            self.waiting.extend(replica.waits_for_space.then_some((group, id)));
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fill {
+    Normal,
+    /// The balancer relieves the disk.
+    High,
+    /// The broker refuses records.
+    Full,
+}
+
+#[derive(Debug)]
+struct Host {
+    id: BrokerId,
+    rack: Option<String>,
+    fill: Fill,
+}
+
+/// The `hosts` to avoid, so that at least `factor` remain. A disk that still takes records is avoided only
+/// if that loses no rack.
+fn too_full(mut hosts: Vec<Host>, factor: usize) -> Vec<BrokerId> {
+    hosts.sort_by_key(|host| host.fill);
+    let below = |fill| hosts.partition_point(|host| host.fill < fill);
+    let racks =
+        |count: usize| BTreeSet::from_iter(hosts[..count].iter().map(|host| &host.rack)).len();
+    let (normal, writable) = (below(Fill::High), below(Fill::Full));
+    let kept = match writable {
+        0 => hosts.len(),
+        _ if normal >= factor && racks(normal) == racks(writable) => normal,
+        _ => writable.max(factor),
+    };
+    hosts.iter().skip(kept).map(|host| host.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_disks_are_avoided_while_enough_brokers_and_racks_remain() {
+        // One letter for each broker's disk, and one for its rack.
+        for (fills, racks, factor, expected) in [
+            ("FFnnn", "aaaaa", 3, &[1, 2][..]),
+            ("FFFnn", "aaaaa", 3, &[2, 3]),
+            ("FFFFF", "aaaaa", 3, &[]),
+            ("Fnn", "aaa", 1, &[1]),
+            ("HFnnn", "aaaaa", 3, &[1, 2]),
+            ("HHHHH", "aaaaa", 3, &[]),
+            ("HHFnn", "aaaaa", 3, &[3]),
+            ("Hnnnn", "abbcc", 3, &[]),
+        ] {
+            let host = |(id, (fill, rack)): (u32, (char, char))| Host {
+                id: BrokerId(id),
+                rack: Some(rack.to_string()),
+                fill: [Fill::Normal, Fill::High, Fill::Full]["nHF".find(fill).unwrap()],
+            };
+            let hosts = (1..).zip(fills.chars().zip(racks.chars())).map(host).collect();
+            let avoided = Vec::from_iter(too_full(hosts, factor).into_iter().map(|id| id.0));
+            assert_eq!(avoided, expected, "{fills} in {racks}");
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! The one loop that starts partition moves by itself.
+//!
+//! On every tick, the controller notes the [`Situation`], which needs no request. If that gives it a
+//! reason, it *reviews* the cluster: it asks the brokers for their replicas' sizes, lets the
+//! [planner](tidelog_state::metadata::plan) choose the next few moves, proposes them, and publishes a
+//! [`Report`]. A cluster that needs nothing is reviewed once per `balancer.stable_for`.
+//!
+//! The loop keeps only timers and progress samples in memory. A new controller starts those again.
+
+mod policy;
+mod progress;
+mod report;
+mod written_off;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_proto::v1::Error;
+use tidelog_raft::Role;
+use tidelog_state::metadata::plan::{Facts, Goals, Mark, next_moves, worst_loss};
+use tidelog_state::metadata::{
+    BalancerMode, Command, Machine, Outcome, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX,
+};
+use tidelog_types::{BrokerId, FeatureLevel, TopicId};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+pub(crate) use self::policy::Policy;
+use self::progress::Progress;
+pub(crate) use self::report::{Report, describe_shortfall, mode_warning};
+use crate::Core;
+use crate::cluster::capacity::Survey;
+use crate::cluster::{Cluster, unexpected};
+use crate::request::task_failed;
+
+/// How often the controller notes the situation.
+const TICK: Duration = Duration::from_millis(500);
+
+/// The pause between reviews while a goal is unmet and nothing changes.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// A review visits every partition, so the pauses grow by their own length for this many.
+const PARTITIONS_PER_PAUSE: usize = 2_000;
+
+/// The timeout for proposing a command.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs the balancer until the broker stops.
+pub(crate) async fn follow(core: Arc<Core>, cluster: Arc<Cluster>) {
+    let mut balancer: Option<Balancer> = None;
+    loop {
+        let policy = Policy::new(&cluster.machine(), &core.config);
+        cluster.node.set_learn_rate_max(policy.move_rate_max);
+        let now = *cluster.metadata.leadership().borrow();
+        if now.role == Role::Leader && now.ready {
+            balancer.get_or_insert_with(Balancer::new).tick(&core, &cluster, policy).await;
+        } else if balancer.take().is_some() {
+            cluster.down_brokers.send_replace(None);
+            cluster.balancer.send_replace(None);
+        }
+        cluster.node.ticker().tick(TICK).await;
+    }
+}
+
+/// Starts planned moves, and returns how many were still valid.
+pub(crate) async fn start_moves(
+    cluster: &Cluster,
+    moves: Vec<PlannedMove>,
+    deadline: Instant,
+) -> Result<usize, Error> {
+    let count = moves.len();
+    if cluster.machine().feature_level() < FeatureLevel::BALANCER {
+        let moves = moves.into_iter().map(|planned| planned.to).collect();
+        return cluster.propose(&Command::MovePartitions { moves }, deadline).await.map(|_| count);
+    }
+    match cluster.propose(&Command::Balance { moves }, deadline).await? {
+        Outcome::PartitionsMove { changed } => Ok(changed as usize),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// What decides whether a review is due, besides the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Situation {
+    live: BTreeSet<BrokerId>,
+    takers: BTreeSet<BrokerId>,
+    lost: BTreeSet<BrokerId>,
+    written_off: BTreeSet<BrokerId>,
+    draining: BTreeSet<BrokerId>,
+    /// The brokers whose disks are above the high mark.
+    crowded: BTreeSet<BrokerId>,
+    lacks_coordinators: bool,
+    goals: Goals,
+}
+
+#[derive(Debug)]
+struct Balancer {
+    /// Since when the same brokers have been running, with none about to stop.
+    stable_since: Instant,
+    situation: Situation,
+    /// The metadata at the last tick, and the topics that have a move in progress there.
+    machine: Arc<Machine>,
+    moving: BTreeSet<TopicId>,
+    /// Whether either has changed since the last review, in a way that can matter.
+    has_news: bool,
+    reviewed_at: Instant,
+    /// How long the last review's result holds without news.
+    valid_for: Duration,
+    /// The factor by which the cluster's size stretches the pauses.
+    stretch: u32,
+    progress: Progress,
+}
+
+impl Balancer {
+    fn new() -> Self {
+        Self {
+            stable_since: Instant::now(),
+            situation: Situation::default(),
+            machine: Arc::default(),
+            moving: BTreeSet::new(),
+            has_news: false,
+            reviewed_at: Instant::now(),
+            valid_for: Duration::MAX,
+            stretch: 1,
+            progress: Progress::default(),
+        }
+    }
+
+    async fn tick(&mut self, core: &Core, cluster: &Cluster, policy: Policy) {
+        let situation = self.observe(core, cluster, &policy);
+        written_off::mark_draining(cluster, &situation.written_off).await;
+        super::replacement::forget_old_replicas(cluster).await;
+        let is_emptying = [&situation.lost, &situation.written_off, &situation.draining]
+            .iter()
+            .any(|brokers| !brokers.is_empty());
+        let has_changed = self.follow_metadata(cluster.machine());
+        self.has_news |= has_changed && (is_emptying || situation.lacks_coordinators);
+        self.has_news |= !self.moving.is_empty() || situation != self.situation;
+        self.situation = situation;
+        let pause = if self.has_news { TICK * (self.stretch - 1) } else { self.valid_for };
+        if self.reviewed_at.elapsed() < pause.min(policy.review_every() * self.stretch) {
+            return;
+        }
+        (self.has_news, self.valid_for) = (false, RETRY_PAUSE * self.stretch);
+        if let Err(err) = self.review(core, cluster).await {
+            warn!(%err, "failed to start partition moves, retrying");
+            self.has_news = true;
+        }
+        self.reviewed_at = Instant::now();
+    }
+
+    fn observe(&mut self, core: &Core, cluster: &Cluster, policy: &Policy) -> Situation {
+        let machine = cluster.machine();
+        let Facts { live, takers, disks, .. } = cluster.local_facts(&machine);
+        let mut lost = BTreeSet::new();
+        cluster.down_brokers.send_modify(|down| {
+            let down = down.get_or_insert_default();
+            down.update(&machine, &live);
+            lost = policy.lost(&machine, down);
+        });
+        let since = self.stable_since;
+        let has_restarted =
+            machine.brokers().any(|broker| cluster.node.has_restarted_since(broker.node(), since));
+        if live != self.situation.live || has_restarted || core.stop_reservation.is_held() {
+            self.stable_since = Instant::now();
+        }
+        let draining = machine.brokers().filter(|broker| broker.is_draining);
+        let draining = BTreeSet::from_iter(draining.map(|broker| broker.id));
+        let is_awaited = |id| !live.contains(id) && !lost.contains(id) && !draining.contains(id);
+        let is_complete = !machine.brokers().any(|broker| is_awaited(&broker.id));
+        let goals = policy.goals(self.stable_since.elapsed(), is_complete);
+        let crowded = disks.iter().filter(|(_, disk)| disk.used() > Mark::High.on(disk, &machine));
+        let factor = REPLICATION_FACTOR_DEFAULT_MAX as usize;
+        let mut coordinators = machine.live_partitions_of(TopicId::CONSUMER_GROUPS);
+        Situation {
+            crowded: crowded.filter(|_| goals.relief).map(|(id, _)| *id).collect(),
+            lacks_coordinators: takers.len() >= factor
+                && coordinators.any(|(_, partition)| partition.replicas.len() < factor),
+            written_off: written_off::declared_lost(cluster),
+            live,
+            takers,
+            lost,
+            draining,
+            goals,
+        }
+    }
+
+    /// Returns whether the metadata has changed.
+    fn follow_metadata(&mut self, machine: Arc<Machine>) -> bool {
+        if Arc::ptr_eq(&machine, &self.machine) {
+            return false;
+        }
+        // The last moves may have finished, which lets the next ones start.
+        self.has_news |= !self.moving.is_empty();
+        self.moving.extend(machine.changed_topics(&self.machine));
+        self.moving.retain(|topic| {
+            machine.live_partitions_of(*topic).any(|(_, partition)| !machine.is_settled(partition))
+        });
+        self.machine = machine;
+        true
+    }
+
+    async fn review(&mut self, core: &Core, cluster: &Cluster) -> Result<(), Error> {
+        let Survey { mut facts, waiting } = cluster.survey_replicas().await;
+        // Catch up first, so that a deposed controller does not undo a newer reassignment.
+        if cluster.refresh().await.is_err() {
+            self.has_news = true;
+            return Ok(());
+        }
+        let (machine, Situation { lost, written_off, goals, .. }) =
+            (cluster.machine(), self.situation.clone());
+        facts.lost = lost.difference(&facts.live).copied().collect();
+        facts.written_off = written_off;
+        self.stretch = (1 + facts.bytes.len() / PARTITIONS_PER_PAUSE) as u32;
+        self.progress.update(&machine, &facts, &waiting);
+        facts.blocked = self.progress.blocked(&machine);
+        let snapshot = Arc::clone(&machine);
+        let planned = core.env.blocking(move || {
+            let is_on = snapshot.balancer_mode() == BalancerMode::On;
+            let loss = is_on.then(|| worst_loss(&snapshot, &facts)).flatten();
+            (next_moves(&snapshot, &facts, goals), loss, facts.bytes)
+        });
+        let (proposal, loss, bytes) = planned.await.map_err(task_failed)?;
+        let report = Report::new(&machine, &self.progress, &proposal.shortfalls, loss, bytes);
+        let is_watching = !self.situation.crowded.is_empty() && self.situation.live.len() > 1;
+        if proposal.shortfalls.is_empty() && loss.is_none() && !is_watching {
+            self.valid_for = Duration::MAX;
+        }
+        cluster.balancer.send_replace(Some(Arc::new(report)));
+        let Some(first) = proposal.moves.first() else { return Ok(()) };
+        let reason = report::name_of(first.reason);
+        let partitions =
+            start_moves(cluster, proposal.moves, Instant::now() + PROPOSE_TIMEOUT).await?;
+        info!(partitions, reason, "started partition moves");
+        self.has_news = true;
+        Ok(())
+    }
+}

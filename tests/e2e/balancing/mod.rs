@@ -1,0 +1,104 @@
+//! The balancer, with real brokers.
+
+mod disks;
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::command::{Ended, run, run_with};
+use crate::stage::{Stage, acks_go_on, until};
+
+fn tidelog(stage: &Stage, line: &str) -> Ended {
+    let list = stage.cluster.bootstrap().join(",");
+    run(&[&["-y", "-o", "json", "-b", &list], &Vec::from_iter(line.split(' '))[..]].concat())
+}
+
+/// Creates a topic with `mib` MiB in each partition.
+fn fill(stage: &Stage, topic: &str, partitions: usize, mib: usize) {
+    tidelog(stage, &format!("topic create {topic} -p {partitions} -c segment.bytes=1MiB"))
+        .succeeded();
+    let value = "x".repeat(65_400);
+    let line =
+        |number| format!("{{\"partition\":{},\"value\":\"{value}\"}}\n", number % partitions);
+    let input = String::from_iter((0..partitions * mib * 16).map(line));
+    let list = stage.cluster.bootstrap().join(",");
+    run_with(&["produce", topic, "--json", "-b", &list], input.as_bytes()).succeeded();
+}
+
+/// One field of each broker.
+fn of_brokers(stage: &Stage, field: &str) -> Vec<Value> {
+    tidelog(stage, "cluster brokers").items().iter().map(|broker| broker[field].clone()).collect()
+}
+
+fn status(stage: &Stage) -> Value {
+    tidelog(stage, "cluster rebalance --status").item()
+}
+
+fn has_warning(stage: &Stage, text: &str) -> bool {
+    tidelog(stage, "cluster health").stdout.contains(text)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_broker_gets_its_share_and_replaces_a_lost_one_without_a_command() {
+    let mut stage = Stage::ready().await;
+    tidelog(&stage, "topic create more -p 9").succeeded();
+    tidelog(&stage, "cluster config --set balancer.stable_for=1s").succeeded();
+    let (load, acks) = stage.load_at((40, Duration::from_millis(1))).await;
+    stage.join().await;
+    until("the replicas are even", async || of_brokers(&stage, "replicas") == [9; 4]).await;
+    assert_eq!(of_brokers(&stage, "voter"), [true, true, true, false]);
+
+    tidelog(&stage, "cluster config --set replicas.rebuild_after=2s").succeeded();
+    stage.cluster.broker_mut(1).kill().unwrap();
+    until("it has lost its replicas and its vote", async || {
+        of_brokers(&stage, "replicas") == [0, 12, 12, 12]
+            && of_brokers(&stage, "voter") == [false, true, true, true]
+    })
+    .await;
+    until("health advises its removal", async || {
+        let list = stage.cluster.bootstrap().join(",");
+        run(&["cluster", "health", "-b", &list]).stdout.contains("tidelog cluster remove 1")
+    })
+    .await;
+    tidelog(&stage, "cluster remove 1").succeeded();
+    until("all is well", async || tidelog(&stage, "cluster health").code == 0).await;
+    acks_go_on(&load, 20).await;
+    stage.audit(load, &acks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_follows_cancels_and_resumes_the_moves() {
+    let mut stage = Stage::new().await;
+    stage.start_all().await;
+    fill(&stage, "logs", 4, 1);
+    tidelog(&stage, "cluster config --set balancer.disk_high_percent=50")
+        .refused(1, &["must not exceed balancer.disk_high_percent (50)"]);
+    tidelog(&stage, "cluster rebalance --pause").succeeded();
+    assert_eq!(stage.join().await, 4);
+    until("health says so", async || has_warning(&stage, "the balancer is paused")).await;
+
+    // The moves cannot finish while their receiver is down.
+    tidelog(&stage, "cluster config --set balancer.stable_for=1s").succeeded();
+    stage.cluster.broker_mut(4).kill().unwrap();
+    tidelog(&stage, "partition move logs/0:1,2,4").succeeded();
+    let stuck = "the move of logs/0 to broker 4 is stuck: the broker is down";
+    until("health names the move", async || has_warning(&stage, stuck)).await;
+    let copy = status(&stage)["copies"][0].clone();
+    assert_eq!(
+        (&copy["reason"], &copy["obstacle"]),
+        (&"manual".into(), &"the broker is down".into())
+    );
+    assert!(copy["log_bytes"].as_u64() > Some(1_000_000), "{copy}");
+    let cancelled = tidelog(&stage, "cluster rebalance --cancel").item();
+    assert_eq!((&cancelled["mode"], &cancelled["reverted"]), (&"paused".into(), &0.into()));
+
+    stage.start_all().await;
+    until("only that move is made", async || of_brokers(&stage, "replicas") == [4, 4, 3, 1]).await;
+    tidelog(&stage, "cluster rebalance --resume").succeeded();
+    until("the replicas are even", async || of_brokers(&stage, "replicas") == [3; 4]).await;
+    until("nothing is left to report", async || {
+        status(&stage) == serde_json::json!({"mode": "on", "copies": [], "warnings": []})
+    })
+    .await;
+}
