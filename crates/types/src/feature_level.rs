@@ -240,7 +240,7 @@ pub const FEATURES: [Feature; 26] = [
     Feature {
         level: FeatureLevel::BALANCER,
         name: "balancer",
-        allows: "cluster settings, and a controller that balances and heals the cluster",
+        allows: "cluster settings, a controller that balances and heals the cluster, and the topic config partition.max.bytes",
     },
 ];
 

@@ -102,3 +102,23 @@ async fn an_operator_follows_cancels_and_resumes_the_moves() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_at_its_size_limit_refuses_records_and_deletes_none() {
+    let mut stage = Stage::with(1, |_| ()).await;
+    stage.start_all().await;
+    fill(&stage, "logs", 1, 3);
+    let list = stage.cluster.bootstrap().join(",");
+    let produce = |topic| run_with(&["produce", topic, "--timeout", "1s", "-b", &list], b"x\n");
+    tidelog(&stage, "topic defaults --set partition.max.bytes=2MiB").succeeded();
+    until("the limit applies", async || {
+        produce("logs").stderr.contains("logs/0 has reached partition.max.bytes = 2097152")
+    })
+    .await;
+    let described = tidelog(&stage, "topic describe logs").items();
+    assert_eq!(described[0]["partitions"][0]["log_start"], 0);
+    tidelog(&stage, "topic create small").succeeded();
+    until("other topics take records", async || produce("small").code == 0).await;
+    tidelog(&stage, "topic trim logs --before end").succeeded();
+    until("the trim has made room", async || produce("logs").code == 0).await;
+}

@@ -134,7 +134,7 @@ fn a_snapshot_has_the_new_version_only_while_a_config_needs_it() {
 
 #[test]
 fn every_config_can_be_set_to_its_default() {
-    let mut machine = with_topic(FeatureLevel::DELETION_PROTECTION);
+    let mut machine = with_topic(FeatureLevel::BALANCER);
     for spec in ConfigSpec::all() {
         apply(&mut machine, &set(TOPIC, spec.name(), Some(&spec.default_value()))).unwrap();
         assert_eq!(effective(&machine, spec.name()), (spec.default_value(), ConfigSource::Topic));

@@ -40,6 +40,8 @@ pub(crate) struct Replica {
 pub(crate) struct BatchRules {
     /// The maximum batch size.
     pub(crate) batch_bytes_max: usize,
+    /// The log size from which the partition refuses records.
+    pub(crate) log_bytes_max: Option<u64>,
     /// Whether every record must have a key, because the topic is compacted.
     pub(crate) needs_keys: bool,
     /// Whether an ack waits for fsync. Transactions need that, or a power loss could tear them.

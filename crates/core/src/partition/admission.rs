@@ -86,11 +86,13 @@ impl Reserved {
             Writer::Conditional(base_offset) => (base_offset, true, false),
             Writer::Mirror(_) => {
                 topic_rules.batch_bytes_max = limits::BATCH_BYTES_MAX;
+                topic_rules.log_bytes_max = None;
                 (None, false, false)
             }
             Writer::Producer { .. } if topic_rules.is_versioned => return Err(versioned(&replica)),
             Writer::Producer { is_broker, is_transactional } => (None, is_broker, is_transactional),
         };
+        check_size(&replica, topic_rules.log_bytes_max)?;
         if is_transactional && !topic_rules.is_durable {
             let message = format!(
                 "topic {} has durability=replicated, but transactions need fsync",
@@ -224,6 +226,19 @@ fn check_mode(replica: &Replica, revision: u64) -> Result<(), Error> {
     }
     let message = format!("the write mode of topic {} is changing: retry later", replica.topic);
     Err(Error::new(ErrorCode::LeaderNotAvailable, message).with_retry_after(limits::RETRY_AFTER))
+}
+
+/// Producers treat a partition at its limit like a full disk, so a retry keeps their sequence.
+fn check_size(replica: &Replica, bytes_max: Option<u64>) -> Result<(), Error> {
+    let Some(bytes_max) = bytes_max.filter(|max| replica.log_bytes() >= *max) else {
+        return Ok(());
+    };
+    let message = format!(
+        "{}/{} has reached partition.max.bytes = {bytes_max}: writes are rejected until retention or \
+         a trim frees space, or the limit is raised",
+        replica.topic, replica.group.partition
+    );
+    Err(Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER))
 }
 
 fn versioned(replica: &Replica) -> Error {

@@ -7,6 +7,7 @@ use tidelog_types::{ErrorCode, FeatureLevel};
 
 use super::config_key::truncate;
 use super::leaders::LEADER_RACKS;
+use super::size_limit::PARTITION_MAX_BYTES;
 use super::tiering::policy::UPLOAD_INTERVAL_MS;
 use super::{ConfigKey, ConfigSpec, ConfigValue, InvalidConfig, Rejection};
 
@@ -86,7 +87,7 @@ impl ConfigOverrides {
         self.further
             .keys()
             .copied()
-            .filter(|name| ![LEADER_RACKS, UPLOAD_INTERVAL_MS].contains(name))
+            .filter(|name| ![LEADER_RACKS, PARTITION_MAX_BYTES, UPLOAD_INTERVAL_MS].contains(name))
             .find(is_for_events)
     }
 

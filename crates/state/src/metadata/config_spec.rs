@@ -23,6 +23,7 @@ use super::event_config::{
 };
 use super::leaders::LEADER_RACKS;
 use super::queues::QUEUE_PROTECTION;
+use super::size_limit::PARTITION_MAX_BYTES;
 use super::tiering::policy;
 
 pub(super) const DELETION_PROTECTION: &str = "deletion.protection";
@@ -67,8 +68,8 @@ pub struct ConfigSpec {
     pub(super) rule: Rule,
     has_effect: bool,
     if_omitted: IfOmitted,
-    /// The feature level of a config that Kafka lacks. Of those, only `leader.racks` can be a
-    /// cluster-wide default.
+    /// The feature level of a config that Kafka lacks. Of those, only the ones that
+    /// `first_event_config` skips can be cluster-wide defaults.
     pub(super) since: Option<FeatureLevel>,
 }
 
@@ -190,6 +191,10 @@ static SPECS: &[ConfigSpec] = &[
     unchanged(Reset, ConfigKey::MinCleanableDirtyRatio),
     unchanged(Reset, ConfigKey::MinCompactionLagMs),
     with_range(Reset, ConfigKey::MinInsyncReplicas, 1..=INT_MAX).without_effect(),
+    ConfigSpec {
+        since: Some(FeatureLevel::BALANCER),
+        ..enforced(Keep, PARTITION_MAX_BYTES, Rule::number(-1, -1..=LONG_MAX, "bytes"))
+    },
     stored("preallocate", Rule::Flag { default: false }),
     for_queues(QUEUE_PROTECTION, Rule::Flag { default: false }),
     for_schemas(RECORD_FORMAT, &["any", "cloudevents"]),

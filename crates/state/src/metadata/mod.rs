@@ -76,6 +76,7 @@ mod registry;
 mod reports;
 mod schemas;
 mod security;
+mod size_limit;
 mod snapshot;
 mod software;
 mod tiering;

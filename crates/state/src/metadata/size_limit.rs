@@ -1,0 +1,19 @@
+//! The topic config `partition.max.bytes`, which refuses records where `retention.bytes` would delete some.
+
+use tidelog_types::TopicId;
+
+use super::Machine;
+
+pub(super) const PARTITION_MAX_BYTES: &str = "partition.max.bytes";
+
+impl Machine {
+    /// The log size from which a partition of `topic` refuses records. Internal topics have none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn partition_bytes_max(&self, topic: TopicId) -> Option<u64> {
+        let topic = self.topic(topic).filter(|topic| !topic.id.is_internal())?;
+        let own = topic.configs.further_text(PARTITION_MAX_BYTES);
+        // -1 means no limit.
+        own.or_else(|| self.configs.further_text(PARTITION_MAX_BYTES))?.parse().ok()
+    }
+}
