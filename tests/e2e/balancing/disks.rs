@@ -49,3 +49,18 @@ async fn what_does_not_fit_is_refused_and_a_full_disk_is_relieved_once_there_is_
     assert_eq!(of_brokers(&stage, "replicas")[1..4], [4, 4, 0]);
     until("all is well", async || tidelog(&stage, "cluster health").code == 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts a tmpfs, which takes root"]
+async fn health_names_the_topic_that_will_fill_a_disk_until_it_has_a_limit() {
+    let settings = "storage.free_min = '4MiB'";
+    let mut stage = Stage::with(1, |setup| setup.settings = settings.parse().unwrap()).await;
+    let _disk = SmallDisk::mount(stage.cluster.broker(1).data_dir(), 64);
+    stage.start_all().await;
+    tidelog(&stage, "cluster config --set balancer.stable_for=1s").succeeded();
+    fill(&stage, "logs", 2, 4);
+    let is_named = || has_warning(&stage, "these topics grow most: logs (");
+    until("health names the topic", async || is_named()).await;
+    tidelog(&stage, "topic config logs --set partition.max.bytes=8MiB").succeeded();
+    until("the warning ends", async || !is_named()).await;
+}

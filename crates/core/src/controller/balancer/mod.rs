@@ -7,6 +7,7 @@
 //!
 //! The loop keeps only timers and progress samples in memory. A new controller starts those again.
 
+mod growth;
 mod policy;
 mod progress;
 mod report;
@@ -26,6 +27,7 @@ use tidelog_types::{BrokerId, FeatureLevel, TopicId};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+use self::growth::Growth;
 pub(crate) use self::policy::Policy;
 use self::progress::Progress;
 pub(crate) use self::report::{Report, describe_shortfall, mode_warning};
@@ -110,6 +112,7 @@ struct Balancer {
     /// The factor by which the cluster's size stretches the pauses.
     stretch: u32,
     progress: Progress,
+    growth: Growth,
 }
 
 impl Balancer {
@@ -124,6 +127,7 @@ impl Balancer {
             valid_for: Duration::MAX,
             stretch: 1,
             progress: Progress::default(),
+            growth: Growth::default(),
         }
     }
 
@@ -143,7 +147,7 @@ impl Balancer {
             return;
         }
         (self.has_news, self.valid_for) = (false, RETRY_PAUSE * self.stretch);
-        if let Err(err) = self.review(core, cluster).await {
+        if let Err(err) = self.review(core, cluster, &policy).await {
             warn!(%err, "failed to start partition moves, retrying");
             self.has_news = true;
         }
@@ -201,7 +205,12 @@ impl Balancer {
         true
     }
 
-    async fn review(&mut self, core: &Core, cluster: &Cluster) -> Result<(), Error> {
+    async fn review(
+        &mut self,
+        core: &Core,
+        cluster: &Cluster,
+        policy: &Policy,
+    ) -> Result<(), Error> {
         let Survey { mut facts, waiting } = cluster.survey_replicas().await;
         // Catch up first, so that a deposed controller does not undo a newer reassignment.
         if cluster.refresh().await.is_err() {
@@ -215,6 +224,7 @@ impl Balancer {
         self.stretch = (1 + facts.bytes.len() / PARTITIONS_PER_PAUSE) as u32;
         self.progress.update(&machine, &facts, &waiting);
         facts.blocked = self.progress.blocked(&machine);
+        let filling = self.growth.forecast(&machine, &facts, policy.stable_for);
         let snapshot = Arc::clone(&machine);
         let planned = core.env.blocking(move || {
             let is_on = snapshot.balancer_mode() == BalancerMode::On;
@@ -222,9 +232,10 @@ impl Balancer {
             (next_moves(&snapshot, &facts, goals), loss, facts.bytes)
         });
         let (proposal, loss, bytes) = planned.await.map_err(task_failed)?;
-        let report = Report::new(&machine, &self.progress, &proposal.shortfalls, loss, bytes);
+        let mut report = Report::new(&machine, &self.progress, &proposal.shortfalls, loss, bytes);
+        report.warnings.extend(filling.into_iter().take(report::WARNINGS_MAX));
         let is_watching = !self.situation.crowded.is_empty() && self.situation.live.len() > 1;
-        if proposal.shortfalls.is_empty() && loss.is_none() && !is_watching {
+        if report.warnings.is_empty() && !is_watching {
             self.valid_for = Duration::MAX;
         }
         cluster.balancer.send_replace(Some(Arc::new(report)));

@@ -17,7 +17,7 @@ pub(crate) struct Policy {
     /// Zero if replicas are never rebuilt.
     pub(crate) rebuild_after: Duration,
     pub(super) move_rate_max: u64,
-    stable_for: Duration,
+    pub(super) stable_for: Duration,
     /// Zero if partitions that depend on one rack stay there.
     respread_after: Duration,
 }

@@ -16,8 +16,8 @@ use crate::request::topic_name;
 /// A move counts as stuck once it has been held up for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
-/// The most stuck moves, and the most unmet goals, that get a warning.
-const WARNINGS_MAX: usize = 10;
+/// The most warnings of one kind.
+pub(super) const WARNINGS_MAX: usize = 10;
 
 /// The result of a review.
 #[derive(Debug, Default)]
