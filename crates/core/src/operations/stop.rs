@@ -7,6 +7,7 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::replicas::quorums::{StopCheck, check_everywhere, check_local, stopping};
 use crate::request::{topic_name, unknown_broker};
+use crate::security::audit::changes::Change;
 use crate::{Session, invalid, limits};
 
 impl Session {
@@ -31,6 +32,12 @@ impl Session {
         }
         let caught_up = cluster.refresh().await;
         check_exists(&cluster, &request)?;
+        let is_admin = request.release && self.is_allowed(Operation::Alter, Resource::Cluster);
+        let owner = if is_admin { String::new() } else { format!("{:?}", self.caller().principal) };
+        let request = CanStopRequest { owner, ..request };
+        if request.release {
+            return self.release_stop(&cluster, &request).await;
+        }
         let refusal = match is_change {
             true => reservation.admit_everywhere(&cluster, &request).await?,
             false => reservation.admit(&cluster, &request),
@@ -38,12 +45,23 @@ impl Session {
         if let Some(reason) = refusal {
             return Ok(reserved(&request, reason));
         }
-        if request.release {
-            return Ok(CanStopResponse::default());
-        }
         let request = CanStopRequest { reserve: false, ..request };
         let found = check_everywhere(&cluster, &request, caught_up).await;
         Ok(response(&cluster, &request, &found, limits::HEALTH_PARTITIONS_MAX))
+    }
+
+    async fn release_stop(
+        &self,
+        cluster: &Cluster,
+        request: &CanStopRequest,
+    ) -> Result<CanStopResponse, Error> {
+        let release = async {
+            if self.core.stop_reservation.admit_everywhere(cluster, request).await?.is_some() {
+                self.authorize(Operation::Alter, Resource::Cluster)?;
+            }
+            Ok(CanStopResponse::default())
+        };
+        self.audited([Change::cluster("ReleaseStop", subject(request))], release).await
     }
 }
 

@@ -18,17 +18,32 @@ use crate::replicas::quorums::{RESPONSE_TIMEOUT, stopping};
 /// How long a reservation lasts if its broker does not restart. A graceful stop takes less.
 const LASTS_FOR: Duration = Duration::from_secs(60);
 
-/// The brokers that were told that they can stop, and when.
+/// The latest reservation, if any.
 #[derive(Debug, Default)]
-pub(crate) struct StopReservation(Mutex<Option<(BTreeSet<BrokerId>, Instant)>>);
+pub(crate) struct StopReservation(Mutex<Option<Reservation>>);
+
+#[derive(Debug)]
+struct Reservation {
+    /// The brokers that were told that they can stop.
+    holders: BTreeSet<BrokerId>,
+    since: Instant,
+    /// The user who made it. Empty if an older broker has forwarded the request.
+    owner: String,
+}
+
+impl Reservation {
+    fn is_current(&self) -> bool {
+        !self.holders.is_empty() && self.since.elapsed() < LASTS_FOR
+    }
+}
 
 impl StopReservation {
     /// Returns why another reservation stands in the way. Otherwise makes or ends one here, if
     /// asked to.
     pub(super) fn admit(&self, cluster: &Cluster, request: &CanStopRequest) -> Option<String> {
         if request.release {
-            self.release(&stopping(cluster, request));
-            return None;
+            let is_released = self.release(&stopping(cluster, request), &request.owner);
+            return (!is_released).then(|| "another user has reserved the stop".to_owned());
         }
         let machine = cluster.machine();
         let is_done = |id, since| {
@@ -36,7 +51,11 @@ impl StopReservation {
                 .broker(id)
                 .is_none_or(|broker| cluster.node.has_restarted_since(broker.node(), since))
         };
-        let holder = self.holder(stopping(cluster, request), request.reserve, is_done)?;
+        let holder = self.holder(
+            stopping(cluster, request),
+            request.reserve.then_some(&request.owner),
+            is_done,
+        )?;
         Some(format!(
             "broker {holder} has reserved a stop, which ends when it restarts, after a minute, or with `cluster can-stop {holder} --release`"
         ))
@@ -72,35 +91,44 @@ impl StopReservation {
 
     /// Whether a broker was recently told that it can stop.
     pub(crate) fn is_held(&self) -> bool {
-        let reserved = self.0.locked();
-        reserved
-            .as_ref()
-            .is_some_and(|(holders, since)| !holders.is_empty() && since.elapsed() < LASTS_FOR)
+        self.0.locked().as_ref().is_some_and(Reservation::is_current)
     }
 
-    fn release(&self, brokers: &BTreeSet<BrokerId>) {
-        if let Some((holders, _)) = &mut *self.0.locked() {
-            holders.retain(|holder| !brokers.contains(holder));
-        }
+    /// Returns false if another user has reserved one of `brokers`. An empty `user` may release any.
+    fn release(&self, brokers: &BTreeSet<BrokerId>, user: &str) -> bool {
+        let mut reserved = self.0.locked();
+        let concerns = |it: &&mut Reservation| it.is_current() && !it.holders.is_disjoint(brokers);
+        let Some(Reservation { holders, owner, .. }) = reserved.as_mut().filter(concerns) else {
+            return true;
+        };
+        let may_release = user.is_empty() || owner.is_empty() || owner == user;
+        holders.retain(|holder| !may_release || !brokers.contains(holder));
+        may_release
     }
 
+    /// Returns the broker whose reservation stands in the way. Otherwise reserves for `user`, if any.
     fn holder(
         &self,
         brokers: BTreeSet<BrokerId>,
-        reserves: bool,
+        user: Option<&str>,
         is_done: impl Fn(BrokerId, Instant) -> bool,
     ) -> Option<BrokerId> {
         let mut reserved = self.0.locked();
-        if let Some((holders, since)) =
-            reserved.as_ref().filter(|(_, since)| since.elapsed() < LASTS_FOR)
-            && let Some(other) =
-                holders.difference(&brokers).find(|other| !is_done(**other, *since))
+        let mut owner = user.map(str::to_owned);
+        if let Some(known @ Reservation { holders, since, .. }) = &*reserved
+            && known.is_current()
         {
-            // Each broker of a rack may stop under the rack's reservation.
-            return (!brokers.is_subset(holders)).then_some(*other);
+            if let Some(other) = holders.difference(&brokers).find(|id| !is_done(**id, *since)) {
+                // Each broker of a rack may stop under the rack's reservation.
+                return (!brokers.is_subset(holders)).then_some(*other);
+            }
+            // A renewal keeps the owner. Otherwise any user could take a reservation over, and release it.
+            if holders.iter().any(|id| !is_done(*id, *since)) {
+                owner = owner.map(|_| known.owner.clone());
+            }
         }
-        if reserves {
-            *reserved = Some((brokers, Instant::now()));
+        if let Some(owner) = owner {
+            *reserved = Some(Reservation { holders: brokers, since: Instant::now(), owner });
         }
         None
     }
@@ -114,8 +142,9 @@ mod tests {
     async fn a_reservation_ends_with_a_restart_a_release_or_after_a_minute() {
         let reservation = StopReservation::default();
         let reserve = |ids: &[u32], has_restarted| {
-            reservation
-                .holder(ids.iter().copied().map(BrokerId).collect(), true, |_, _| has_restarted)
+            reservation.holder(ids.iter().copied().map(BrokerId).collect(), Some("ops"), |_, _| {
+                has_restarted
+            })
         };
         assert_eq!([reserve(&[1], false), reserve(&[1], false)], [None, None]);
         assert_eq!(reserve(&[2], false), Some(BrokerId(1)));
@@ -124,8 +153,20 @@ mod tests {
         tokio::time::advance(LASTS_FOR).await;
         assert_eq!(reserve(&[1], false), None);
         for (released, holder) in [(2, Some(BrokerId(1))), (1, None)] {
-            reservation.release(&[BrokerId(released)].into());
+            assert!(reservation.release(&[BrokerId(released)].into(), "ops"));
             assert_eq!(reserve(&[2], false), holder);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_its_owner_or_an_administrator_releases_a_reservation() {
+        let (reservation, one) = (StopReservation::default(), BTreeSet::from([BrokerId(1)]));
+        for releaser in ["ops", ""] {
+            for user in ["ops", "viewer"] {
+                assert_eq!(reservation.holder(one.clone(), Some(user), |_, _| false), None);
+            }
+            assert!(!reservation.release(&one, "viewer") && reservation.is_held());
+            assert!(reservation.release(&one, releaser) && !reservation.is_held());
         }
     }
 }
