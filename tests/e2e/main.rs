@@ -84,6 +84,7 @@ mod stage;
 mod standalone;
 mod stops;
 mod tls_migration;
+mod topic_patterns;
 mod torn_tails;
 mod transactions;
 mod trims;

@@ -91,6 +91,8 @@ pub struct TopicDescription {
     pub partitions: Vec<PartitionDescription>,
     /// The effective configs, ordered by name.
     pub configs: Vec<ConfigEntry>,
+    /// Why clients cannot write to the topic, if the broker says so: `read-only` or `mirror`.
+    pub write_restriction: Option<String>,
 }
 
 impl TopicDescription {
@@ -194,6 +196,7 @@ impl TopicDescription {
             created: Timestamp(topic.create_time_ms),
             partitions: topic.partitions.into_iter().map(PartitionDescription::from).collect(),
             configs: topic.configs.into_iter().map(ConfigEntry::from).collect(),
+            write_restriction: Some(topic.write_restriction).filter(|text| !text.is_empty()),
         })
     }
 }

@@ -1260,9 +1260,14 @@ pub struct CanStopRequest {
     /// until these have restarted or a minute has passed. Set it once a plain check has passed.
     #[prost(bool, tag = "3")]
     pub reserve: bool,
-    /// Ends the reservation of these brokers, if they have one, and checks nothing.
+    /// Ends the reservation of these brokers, if they have one, and checks nothing. Another user's
+    /// reservation needs Alter on the cluster.
     #[prost(bool, tag = "4")]
     pub release: bool,
+    /// Set only between brokers: the user who reserves or releases. Empty if that user may release any
+    /// reservation.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
 }
 /// CanStopResponse reports which partitions would become unavailable without the broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9734,6 +9739,9 @@ pub struct TopicDescription {
     /// All of the topic's configs, if include_configs was set.
     #[prost(message, repeated, tag = "5")]
     pub configs: ::prost::alloc::vec::Vec<ConfigEntry>,
+    /// Why clients cannot write to the topic: "read-only" or "mirror". Empty if they can.
+    #[prost(string, tag = "6")]
+    pub write_restriction: ::prost::alloc::string::String,
 }
 /// PartitionDescription describes a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

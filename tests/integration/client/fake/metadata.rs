@@ -47,6 +47,7 @@ fn describe(state: &State, name: &str) -> Result<v1::TopicDescription, Error> {
         create_time_ms: topic.created,
         partitions: partitions.collect(),
         configs: configs.collect(),
+        ..v1::TopicDescription::default()
     })
 }
 

@@ -3,11 +3,12 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
+use tidelog_client::Client;
 use tidelog_types::BrokerId;
 
 use super::args::TransferArgs;
 use crate::connection::connect;
-use crate::terminal::{Failure, Globals, Page};
+use crate::terminal::{Failure, Globals, Page, ids, warn};
 
 /// The partition's leader after the transfer.
 #[derive(Debug, Serialize)]
@@ -38,6 +39,7 @@ pub(super) async fn run(globals: &Globals, args: &TransferArgs) -> Result<ExitCo
         Page::new().verdict(leader.0 == args.to, sentence)
     })?;
     if leader.0 == args.to {
+        warn_if_temporary(globals, &client, args).await;
         return Ok(ExitCode::SUCCESS);
     }
     let missed = format!("broker {} did not become leader; the leader is broker {leader}", args.to);
@@ -45,4 +47,25 @@ pub(super) async fn run(globals: &Globals, args: &TransferArgs) -> Result<ExitCo
         "check whether the target replica has caught up: tidelog partition raft {}",
         args.partition
     )))
+}
+
+/// The brokers return each leadership to the partition's preferred leader.
+async fn warn_if_temporary(globals: &Globals, client: &Client, args: &TransferArgs) {
+    let name = &args.partition;
+    let Ok(topic) = client.admin().describe_topic(&name.topic).await else { return };
+    let Some(partition) = topic.partitions.get(name.partition.0 as usize) else { return };
+    let mut replicas = Vec::from_iter(partition.replicas.iter().map(|id| id.0));
+    let warning = if topic.config("leader.racks").is_some_and(|racks| !racks.is_empty()) {
+        "the leadership returns within seconds, unless leader.racks prefers this broker".to_owned()
+    } else if replicas.first() != Some(&args.to) {
+        replicas.sort_by_key(|id| *id != args.to);
+        format!(
+            "the leadership returns to the preferred leader within seconds; to keep it: tidelog \
+             partition move {name}:{}",
+            ids(&replicas).replace(' ', "")
+        )
+    } else {
+        return;
+    };
+    warn(globals.color(), &warning);
 }

@@ -7,6 +7,7 @@ use tidelog_broker::positions::To;
 use tidelog_types::TopicName;
 
 use super::config_value::normalize;
+use super::selector::Selector;
 use crate::commands::backup::{CopyArgs, ExportArgs, ImportArgs};
 use crate::commands::remote::restore;
 use crate::terminal::parse_duration;
@@ -16,9 +17,9 @@ use crate::terminal::parse_duration;
 pub(crate) enum TopicCommand {
     /// Create topics
     Create(CreateArgs),
-    /// List all topics with their size
+    /// List topics with their size and write mode
     #[command(visible_alias = "ls", after_help = LIST_HELP)]
-    List,
+    List(ListArgs),
     /// Describe topics with their partitions and configuration
     Describe(DescribeArgs),
     /// Delete topics and all their records
@@ -28,7 +29,7 @@ pub(crate) enum TopicCommand {
     AddPartitions(AddPartitionsArgs),
     /// Copy a topic to a new one with any number of partitions, keeping each key's order
     Copy(CopyArgs),
-    /// Make a topic read-only, or writable again
+    /// Make topics read-only, or writable again
     Mode(ModeArgs),
     /// Restore a deleted tiered topic from the object store
     Restore(restore::TopicArgs),
@@ -36,7 +37,7 @@ pub(crate) enum TopicCommand {
     SetReplicationFactor(SetReplicationFactorArgs),
     /// Delete the oldest records of a topic
     Trim(TrimArgs),
-    /// Show or change the configuration of a topic
+    /// Show or change the configuration of topics
     #[command(alias = "alter-config")]
     Config(ConfigArgs),
     /// Show or change the configuration that topics inherit from the cluster
@@ -77,20 +78,28 @@ pub(crate) struct CreateArgs {
     pub(crate) if_not_exists: bool,
 }
 
+/// Arguments of `topic list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// List only these topics, or those that match a pattern such as 'shop.*'
+    #[arg(value_name = "TOPIC")]
+    pub(crate) topics: Vec<Selector>,
+}
+
 /// Arguments of `topic describe`.
 #[derive(Args, Debug)]
 pub(crate) struct DescribeArgs {
-    /// Topics to describe
+    /// Topics to describe, or patterns such as 'shop.*'
     #[arg(required = true, value_name = "TOPIC")]
-    pub(crate) topics: Vec<TopicName>,
+    pub(crate) topics: Vec<Selector>,
 }
 
 /// Arguments of `topic delete`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
-    /// Topics to delete
+    /// Topics to delete, or patterns such as 'shop.*'
     #[arg(required = true, value_name = "TOPIC")]
-    pub(crate) topics: Vec<TopicName>,
+    pub(crate) topics: Vec<Selector>,
     /// Succeed if a topic does not exist
     #[arg(long)]
     pub(crate) if_exists: bool,
@@ -115,8 +124,9 @@ pub(crate) struct AddPartitionsArgs {
     after_help = "A read-only topic refuses all producers. Its retention and compaction pause."
 )]
 pub(crate) struct ModeArgs {
-    /// Name of the topic
-    pub(crate) topic: TopicName,
+    /// Topics, or patterns such as 'shop.*'
+    #[arg(required = true, value_name = "TOPIC")]
+    pub(crate) topics: Vec<Selector>,
     /// Refuse all writes, and wait for open transactions to end
     #[arg(long, required_unless_present = "writable")]
     pub(crate) read_only: bool,
@@ -165,8 +175,9 @@ pub(crate) struct TrimArgs {
 /// Arguments of `topic config`.
 #[derive(Args, Debug)]
 pub(crate) struct ConfigArgs {
-    /// Name of the topic
-    pub(crate) topic: TopicName,
+    /// Topics, or patterns such as 'shop.*'
+    #[arg(required = true, value_name = "TOPIC")]
+    pub(crate) topics: Vec<Selector>,
     #[command(flatten)]
     pub(crate) changes: ConfigChanges,
 }

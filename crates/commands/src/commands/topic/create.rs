@@ -10,7 +10,7 @@ use tidelog_types::TopicName;
 use super::args::CreateArgs;
 use super::config_value::warn_if_ignored;
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Outcomes, or_dash};
+use crate::terminal::{Column, Failure, Globals, Outcomes, or_dash, warn};
 
 /// A topic that was created or already existed.
 #[derive(Debug, Serialize)]
@@ -46,6 +46,12 @@ pub(super) async fn run(globals: &Globals, args: &CreateArgs) -> Result<ExitCode
             }
             Err(error) => Err(error),
         }));
+    }
+    let is_unreplicated = args.replication_factor == Some(1) && created.iter().any(|it| it.created);
+    if is_unreplicated && client.admin().cluster().await.is_ok_and(|it| it.brokers.len() > 1) {
+        let warning = "a partition with one replica is offline while its broker is down, so `cluster \
+                       can-stop` and rolling restarts never pass for that broker";
+        warn(globals.color(), warning);
     }
     if !created.is_empty() {
         warn_if_ignored(globals.color(), args.configs.iter().map(|(key, _)| key));

@@ -7,6 +7,7 @@ use tidelog_client::queue::QueueSummary;
 
 use super::args::DeleteArgs;
 use super::load::describe_with_offsets;
+use super::selector::resolve;
 use super::view::TopicView;
 use crate::commands::queue::label;
 use crate::connection::connect;
@@ -25,7 +26,12 @@ const COLUMNS: &[Column] = &[Column::text("DELETED")];
 pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let (mut found, mut names) = (Vec::new(), Vec::new());
-    for (name, topic) in describe_with_offsets(&client, &args.topics).await? {
+    let selected = resolve(&client, &args.topics, args.if_exists).await?;
+    // An empty list would describe all topics.
+    if selected.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    for (name, topic) in describe_with_offsets(&client, &selected).await? {
         match topic {
             Ok(topic) => {
                 found.push(topic);

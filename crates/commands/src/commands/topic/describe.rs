@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use super::args::DescribeArgs;
 use super::load::describe_with_offsets;
+use super::selector::resolve;
 use crate::connection::connect;
 use crate::terminal::{Failure, Globals, Outcomes, Page};
 
@@ -11,7 +12,8 @@ use crate::terminal::{Failure, Globals, Outcomes, Page};
 pub(super) async fn run(globals: &Globals, args: &DescribeArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let mut outcomes = Outcomes::default();
-    let topics = describe_with_offsets(&client, &args.topics).await?;
+    let topics =
+        describe_with_offsets(&client, &resolve(&client, &args.topics, false).await?).await?;
     let found: Vec<_> = topics.into_iter().filter_map(|(_, it)| outcomes.record(it)).collect();
     if !found.is_empty() {
         globals.output().items("topic.describe", &found, |zone| {

@@ -12,6 +12,7 @@ use tidelog_client::admin::{Admin, BrokerDescription};
 use tidelog_client::remote::RemoteTopic;
 use tokio::time::timeout;
 
+use super::args::ListArgs;
 use super::load::describe_all;
 use super::view::TopicView;
 use crate::connection::connect;
@@ -29,6 +30,7 @@ const COLUMNS: &[Column] = &[
     Column::number("REMOTE").not_in_plain(),
     Column::number("SIZE-OF-ALL-REPLICAS").only_wide(),
     Column::text("ID").only_wide(),
+    Column::text("MODE").not_in_plain(),
 ];
 
 /// The reported replica sizes in bytes, by topic name and partition.
@@ -49,10 +51,13 @@ struct Row {
     remote_bytes: Option<u64>,
 }
 
-/// Lists all topics.
-pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
+/// Lists the selected topics, or all.
+pub(super) async fn run(globals: &Globals, args: &ListArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
-    let topics = describe_all(&client).await?;
+    let mut topics = describe_all(&client).await?;
+    if !args.topics.is_empty() {
+        topics.retain(|topic| args.topics.iter().any(|selector| selector.selects(&topic.name)));
+    }
     let (sizes, remote) = if globals.output().is_plain() {
         (Ok(ReplicaSizes::new()), HashMap::new())
     } else {
@@ -121,6 +126,7 @@ impl Row {
             or_dash(self.remote_bytes.map(HumanBytes)),
             or_dash(self.all_replicas_bytes.map(HumanBytes)),
             topic.id.clone(),
+            topic.mode.clone(),
         ]
     }
 }

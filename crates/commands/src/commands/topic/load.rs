@@ -128,6 +128,7 @@ impl From<TopicDescription> for TopicView {
             id: topic.id.to_string(),
             created_ms: topic.created.0,
             replication_factor: topic.replication_factor(),
+            mode: topic.write_restriction.unwrap_or_else(|| "writable".to_owned()),
             partitions: topic.partitions.into_iter().map(PartitionView::from).collect(),
             configs: topic.configs.into_iter().map(ConfigView::from).collect(),
         }

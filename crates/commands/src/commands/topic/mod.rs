@@ -15,6 +15,7 @@ mod load;
 pub(crate) mod mode;
 mod planned_move;
 mod replication_factor;
+mod selector;
 mod trim;
 mod view;
 
@@ -34,7 +35,7 @@ use crate::terminal::{Failure, Globals, block_on};
 pub(crate) fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {
     match command {
         TopicCommand::Create(args) => block_on(create::run(globals, &args)),
-        TopicCommand::List => block_on(list::run(globals)),
+        TopicCommand::List(args) => block_on(list::run(globals, &args)),
         TopicCommand::Describe(args) => block_on(describe::run(globals, &args)),
         TopicCommand::Delete(args) => block_on(delete::run(globals, &args)),
         TopicCommand::AddPartitions(args) => block_on(add_partitions::run(globals, &args)),

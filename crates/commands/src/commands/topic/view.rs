@@ -13,6 +13,8 @@ pub(crate) struct TopicView {
     pub(crate) id: String,
     pub(crate) created_ms: i64,
     pub(crate) replication_factor: u32,
+    /// Who may write: `writable`, `read-only` or `mirror`.
+    pub(crate) mode: String,
     pub(crate) partitions: Vec<PartitionView>,
     pub(crate) configs: Vec<ConfigView>,
 }

@@ -109,5 +109,6 @@ fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
         create_time_ms: topic.created.0,
         partitions: topic.partitions.iter().enumerate().map(partition).collect(),
         configs: describe_configs(machine, ConfigScope::Topic(topic.id)),
+        ..v1::TopicDescription::default()
     }
 }

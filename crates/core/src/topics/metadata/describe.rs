@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_proto::v1::{Broker, BrokerSoftware, TopicDescription};
 use tidelog_state::metadata::Machine;
+use tidelog_state::partition::WriteMode;
 use tidelog_types::{BrokerId, PartitionId, RaftGroupId, TopicId};
 
 use crate::Session;
@@ -79,6 +80,11 @@ pub(super) fn complete_topic(
 ) {
     let id = topic.id.parse().unwrap_or(TopicId(0));
     let machine = cluster.machine();
+    topic.write_restriction = match machine.mirrors().mode(id).map(|mode| mode.mode) {
+        Some(WriteMode::ReadOnly) => "read-only".to_owned(),
+        Some(WriteMode::Mirror) => "mirror".to_owned(),
+        _ => String::new(),
+    };
     for partition in &mut topic.partitions {
         let group = RaftGroupId::new(id, PartitionId(partition.partition));
         // A local replica may know a newer leader than the stored description names, so take the
