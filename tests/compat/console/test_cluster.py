@@ -17,6 +17,7 @@ EMPTY_PAGES = {
     "/operations/connections?q=nothing": "No connection matches",
     "/operations": "No partition is moving",
     "/operations/transactions": "No open transactions",
+    "/operations/balancer": "No replica is being copied",
     "/operations/mirrors": "No mirrors",
     "/operations/remote": "No tiered topics",
     "/operations/users": "No users",

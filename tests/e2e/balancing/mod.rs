@@ -122,3 +122,21 @@ async fn a_partition_at_its_size_limit_refuses_records_and_deletes_none() {
     tidelog(&stage, "topic trim logs --before end").succeeded();
     until("the trim has made room", async || produce("logs").code == 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_files_set_and_export_the_cluster_settings() {
+    let mut stage = Stage::with(1, |_| ()).await;
+    stage.start_all().await;
+    let (file, folder) = (stage.dir().join("settings.toml"), stage.dir().join("export"));
+    let apply = |settings: &str| {
+        std::fs::write(&file, format!("[defaults.cluster_settings]\n{settings}")).unwrap();
+        tidelog(&stage, &format!("apply -f {}", file.display()))
+    };
+    apply("balancer.mode = 'sometimes'").refused(1, &["expected on, paused or off"]);
+    let settings = "replicas.rebuild_after = '1800s'\n'balancer.disk_high_percent' = 88";
+    assert_eq!([apply(settings).items().len(), apply(settings).items().len()], [2, 0]);
+    tidelog(&stage, &format!("cluster export {}", folder.display())).succeeded();
+    let exported = std::fs::read_to_string(folder.join("defaults.toml")).unwrap();
+    assert!(exported.contains("\"replicas.rebuild_after\" = \"30m\""), "{exported}");
+    assert_eq!(tidelog(&stage, &format!("apply -f {}", folder.display())).items().len(), 0);
+}

@@ -17,6 +17,7 @@ macro_rules! sources {
 const SOURCES: &[(&str, &str)] = sources![
     "acls",
     "audit",
+    "balancer",
     "broker",
     "causes",
     "config",

@@ -8,9 +8,9 @@ use futures_util::future::BoxFuture;
 
 use super::call::{Call, Outcome};
 use super::pages::{
-    access_changes, causes, connections, exchanges, groups, keys, mirrors, operations, overview,
-    produce, queue_changes, queues, records, remote, schema_changes, schemas, seek, topic_changes,
-    topics,
+    access_changes, balancer, causes, connections, exchanges, groups, keys, mirrors, operations,
+    overview, produce, queue_changes, queues, records, remote, schema_changes, schemas, seek,
+    topic_changes, topics,
 };
 use super::{api, assets, guard, request};
 
@@ -95,6 +95,8 @@ static ROUTES: &[Route] = routes! {
     POST "/schema/delete" => schema_changes::delete,
     GET "/events" => causes::show,
     GET "/operations" => operations::moves,
+    GET "/operations/balancer" => balancer::show,
+    POST "/operations/balancer" => balancer::configure,
     GET "/operations/transactions" => operations::transactions,
     GET "/operations/mirrors" => mirrors::list,
     GET "/operations/remote" => remote::list,

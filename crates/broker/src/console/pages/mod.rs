@@ -1,6 +1,7 @@
 //! The handlers of the console's pages. Each returns a template in `templates` with its variables.
 
 pub(super) mod access_changes;
+pub(super) mod balancer;
 pub(super) mod causes;
 pub(super) mod connections;
 pub(super) mod exchanges;

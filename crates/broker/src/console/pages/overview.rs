@@ -28,6 +28,7 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
             "is_controller": cluster.controller_id == Some(broker.id),
             "version": broker.software.as_ref().map(|it| &it.version),
             "log_bytes": disk.map(|it| it.log_bytes), "free_bytes": disk.and_then(|it| it.free_bytes),
+            "used_bytes": broker.disk_used_bytes, "disk_bytes": broker.disk_used_bytes.zip(broker.disk_free_bytes).map(|(used, free)| used + free),
             "is_low_on_space": health.as_ref().is_ok_and(|it| it.low_on_space_broker_ids.contains(&broker.id)),
         })
     });

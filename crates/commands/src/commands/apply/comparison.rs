@@ -31,6 +31,7 @@ impl<'a> Comparison<'a> {
         let mut others = Plan::default();
         let defaults = TopicDefaults::compare(&mut others, client, &declared, pruning).await?;
         defaults::plan_compatibility(&mut others, client, &declared).await?;
+        defaults::plan_cluster_settings(&mut others, client, &declared).await?;
         schemas::plan(&mut others, client, &declared).await?;
         let routes = route_users::load(client, &declared, pruning).await?;
         let queues = queues::plan(&mut others, client, &declared, &routes).await?;

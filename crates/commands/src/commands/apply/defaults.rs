@@ -1,4 +1,4 @@
-//! The table `defaults`: the settings that topics and subjects inherit.
+//! The table `defaults`: the settings that topics and subjects inherit, and the cluster settings.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +7,10 @@ use tidelog_broker::ConfigSpec;
 use tidelog_client::Client;
 use tidelog_client::admin::{ConfigEntry, ConfigSource};
 use tidelog_client::schemas::{Compatibility, Setting};
+use tidelog_types::FeatureLevel;
 
 use super::args::{Prune, Pruning};
-use super::configs::flatten;
+use super::configs::{flatten, texts};
 use super::difference::Difference;
 use super::file::Location;
 use super::input::Declarations;
@@ -23,6 +24,8 @@ pub(super) struct DefaultsSpec {
     pub(super) schema_compatibility: Option<String>,
     #[serde(default)]
     topic_configs: toml::Table,
+    #[serde(default, skip_serializing_if = "toml::Table::is_empty")]
+    cluster_settings: toml::Table,
 }
 
 /// The changes to the topic defaults.
@@ -141,10 +144,56 @@ pub(super) async fn plan_compatibility<'a>(
     Ok(())
 }
 
+pub(super) async fn plan_cluster_settings<'a>(
+    plan: &mut Plan<'a>,
+    client: &'a Client,
+    declared: &Declarations,
+) -> Result<(), Failure> {
+    let Some((location, spec)) = declared.defaults.first() else { return Ok(()) };
+    let resource = Resource::new("defaults", "cluster", location);
+    let mut changes = Vec::new();
+    for (key, value) in &spec.cluster_settings {
+        let texts = texts(key, value).map_err(|problem| resource.invalid(problem))?;
+        changes.extend(texts.into_iter().map(|(key, value)| (key, Some(value))));
+    }
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let current =
+        client.admin().cluster_settings().await.map_err(|error| resource.locate(error))?;
+    // The broker converts each value to one spelling.
+    let wanted = client.admin().check_cluster_settings(changes.clone()).await;
+    let wanted = wanted.map_err(|error| resource.locate(error).next_step("nothing was changed"))?;
+    let differences = wanted.iter().filter_map(|wanted| {
+        let current = current.iter().find(|it| it.name == wanted.name && it.source == "cluster");
+        let is_declared = changes.iter().any(|(key, _)| *key == wanted.name);
+        let difference =
+            resource.compare(&wanted.name, current.map(|it| &it.value), Some(&wanted.value));
+        difference.filter(|_| is_declared)
+    });
+    let differences = Vec::from_iter(differences);
+    plan.add(&resource, differences, async {
+        client.admin().alter_cluster_settings(changes).await
+    });
+    Ok(())
+}
+
+/// The cluster settings in which the cluster differs from a new one.
+async fn export_cluster_settings(client: &Client) -> Result<toml::Table, Failure> {
+    if client.admin().cluster().await?.feature_level < FeatureLevel::BALANCER {
+        return Ok(toml::Table::new());
+    }
+    let mut settings = client.admin().cluster_settings().await?;
+    settings
+        .retain(|it| it.source == "cluster" && (&*it.name, &*it.value) != ("balancer.mode", "on"));
+    Ok(settings.into_iter().map(|setting| (setting.name, setting.value.into())).collect())
+}
+
 pub(super) async fn export(client: &Client) -> Result<DefaultsSpec, Failure> {
     Ok(DefaultsSpec {
         schema_compatibility: Some(client.schemas().configure(None, &[]).await?.0.to_string()),
         topic_configs: set_by(ConfigSource::Cluster, client.admin().topic_defaults().await?),
+        cluster_settings: export_cluster_settings(client).await?,
     })
 }
 

@@ -62,7 +62,7 @@ async fn warn_if_temporary(globals: &Globals, client: &Client, args: &TransferAr
         format!(
             "the leadership returns to the preferred leader within seconds; to keep it: tidelog \
              partition move {name}:{}",
-            ids(&replicas).replace(' ', "")
+            ids(&replicas)
         )
     } else {
         return;

@@ -134,6 +134,8 @@ pub(super) fn rows() -> Vec<Row> {
         row("POST /schema/delete", "name=absent&version=all", &[(Delete, Topic, "absent")], Plain),
         row("GET /events", "event=TOPIC/0@0", &read, ok),
         row("GET /operations", "", &[], ok),
+        row("GET /operations/balancer", "", &[on_cluster(Describe), on_cluster(DescribeConfigs)], ok),
+        row("POST /operations/balancer", "name=balancer.stable_for&value=5m", &[on_cluster(AlterConfigs)], done),
         row("GET /operations/transactions", "", &[], ok),
         row("GET /operations/mirrors", "", &cluster, ok), row("GET /operations/remote", "", &cluster, ok),
 row("GET /operations/users", "", &cluster, ok),
