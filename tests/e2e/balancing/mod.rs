@@ -1,6 +1,7 @@
 //! The balancer, with real brokers.
 
 mod disks;
+mod story;
 
 use std::time::Duration;
 
@@ -18,6 +19,11 @@ fn tidelog(stage: &Stage, line: &str) -> Ended {
 fn fill(stage: &Stage, topic: &str, partitions: usize, mib: usize) {
     tidelog(stage, &format!("topic create {topic} -p {partitions} -c segment.bytes=1MiB"))
         .succeeded();
+    write(stage, topic, partitions, mib);
+}
+
+/// Adds `mib` MiB to each partition.
+fn write(stage: &Stage, topic: &str, partitions: usize, mib: usize) {
     let value = "x".repeat(65_400);
     let line =
         |number| format!("{{\"partition\":{},\"value\":\"{value}\"}}\n", number % partitions);

@@ -1,0 +1,141 @@
+//! The life of a cluster that nobody looks after. After the set-up, the only command that changes
+//! anything is the request to shrink.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{fill, of_brokers, status, tidelog, write};
+use crate::small_disk::SmallDisk;
+use crate::stage::{Stage, WAIT_MAX, acks_go_on, until};
+
+/// Each broker's rack, and the size of its disk in MiB.
+const BROKERS: [(&str, u32); 6] =
+    [("a", 192), ("b", 224), ("c", 256), ("a", 64), ("b", 128), ("c", 96)];
+
+const SETTINGS: &str = "storage.free_min = '4MiB'\njournal.partitions_min = 0";
+
+fn prepare(stage: &mut Stage, id: u32) -> SmallDisk {
+    let ((rack, mib), broker) = (BROKERS[id as usize - 1], stage.cluster.broker_mut(id));
+    broker.set_variables([("TIDELOG_RACK".to_owned(), rack.to_owned())].into());
+    SmallDisk::mount(broker.data_dir(), mib)
+}
+
+async fn start(stage: &mut Stage, ids: &[u32]) {
+    ids.iter().for_each(|id| stage.cluster.broker_mut(*id).start().unwrap());
+    for id in ids {
+        stage.cluster.broker_mut(*id).ready(WAIT_MAX).await.unwrap();
+    }
+}
+
+fn health(stage: &Stage) -> Value {
+    let report: Value = serde_json::from_str(&tidelog(stage, "cluster health").stdout).unwrap();
+    report["item"].clone()
+}
+
+/// Each partition's assigned brokers, by topic.
+fn assignments(stage: &Stage) -> BTreeMap<String, Vec<Vec<u64>>> {
+    let of_topic = |topic: &Value| {
+        let partitions = topic["partitions"].as_array().unwrap().iter();
+        let replicas = partitions.map(|it| serde_json::from_value(it["replicas"].clone()).unwrap());
+        let sorted = replicas.map(|mut ids: Vec<u64>| {
+            ids.sort_unstable();
+            ids
+        });
+        (topic["name"].as_str().unwrap().to_owned(), sorted.collect())
+    };
+    tidelog(stage, "topic list").items().iter().map(of_topic).collect()
+}
+
+/// Waits until `holds`, with every partition online and no copy in progress. No disk may fill meanwhile.
+async fn settle(stage: &Stage, what: &str, holds: impl Fn() -> bool) {
+    until(what, async || {
+        let health = health(stage);
+        assert!(health["low_on_space"].as_array().is_none_or(Vec::is_empty), "{health}");
+        health["leaderless_count"] == 0 && holds() && status(stage)["copies"] == json!([])
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes, and mounts a tmpfs, which takes root"]
+async fn a_cluster_grows_heals_and_shrinks_by_itself() {
+    let mut stage = Stage::with(3, |setup| setup.settings = SETTINGS.parse().unwrap()).await;
+    let mut disks = Vec::from([1, 2, 3].map(|id| prepare(&mut stage, id)));
+    stage.start_all().await;
+    stage.create_topic().await;
+    tidelog(&stage, "cluster config --set balancer.stable_for=5s --set replicas.rebuild_after=10s")
+        .succeeded();
+    fill(&stage, "logs", 12, 1);
+    fill(&stage, "clicks", 12, 1);
+    let (load, acks) = stage.load_at((40, Duration::from_millis(20))).await;
+
+    for id in 4..=6 {
+        assert_eq!(stage.cluster.join().unwrap(), id);
+        disks.push(prepare(&mut stage, id));
+    }
+    start(&mut stage, &[4, 5, 6]).await;
+    settle(&stage, "each topic is even", || {
+        assignments(&stage).values().all(|partitions| {
+            let counts =
+                (1..=6).map(|id| partitions.iter().filter(|ids| ids.contains(&id)).count());
+            counts.clone().max().unwrap() - counts.min().unwrap() <= 1
+        })
+    })
+    .await;
+    acks_go_on(&load, 20).await;
+
+    stage.cluster.broker_mut(6).kill().unwrap();
+    settle(&stage, "the lost broker is rebuilt", || of_brokers(&stage, "replicas")[5] == 0).await;
+    acks_go_on(&load, 20).await;
+
+    // The outage outlasts `replicas.rebuild_after`.
+    [1, 4].into_iter().for_each(|id| stage.cluster.broker_mut(id).kill().unwrap());
+    settle(&stage, "the rack has been down for long", || {
+        health(&stage)["outages"][0]["gone_ms"].as_u64() > Some(15_000)
+    })
+    .await;
+    acks_go_on(&load, 20).await;
+    let in_rack = |ids: &Vec<u64>| ids.iter().filter(|id| [1, 4].contains(id)).count();
+    assert!(assignments(&stage).values().flatten().all(|ids| in_rack(ids) == 1));
+    start(&mut stage, &[1, 4]).await;
+    settle(&stage, "the rack has caught up", || health(&stage)["under_replicated_count"] == 0)
+        .await;
+
+    // Broker 4's half of the topic is larger than its disk.
+    for _ in 0..10 {
+        write(&stage, "clicks", 12, 1);
+        let has_room =
+            || of_brokers(&stage, "disk_free_bytes")[3].as_u64() > Some((64 << 20) * 15 / 100);
+        settle(&stage, "the small disk has room", has_room).await;
+    }
+    acks_go_on(&load, 20).await;
+
+    tidelog(&stage, "cluster resize 4 --wait 60s").succeeded();
+    settle(&stage, "the cluster is healthy", || health(&stage)["status"] == "healthy").await;
+    assert_eq!(of_brokers(&stage, "broker"), [1, 2, 3, 4]);
+    acks_go_on(&load, 20).await;
+    stage.audit(load, &acks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
+async fn a_rolling_restart_moves_no_replica() {
+    let mut stage = Stage::ready().await;
+    stage.join().await;
+    tidelog(&stage, "topic create more -p 9").succeeded();
+    tidelog(&stage, "cluster config --set balancer.stable_for=1s").succeeded();
+    settle(&stage, "the replicas are even", || of_brokers(&stage, "replicas") == [9; 4]).await;
+    let before = assignments(&stage);
+    for id in 1..=4 {
+        tidelog(&stage, &format!("cluster can-stop {id} --wait 60s")).succeeded();
+        stage.cluster.broker_mut(id).stop(WAIT_MAX).await.unwrap();
+        settle(&stage, "it has been down for longer than balancer.stable_for", || {
+            health(&stage)["outages"][0]["gone_ms"].as_u64() > Some(3_000)
+        })
+        .await;
+        start(&mut stage, &[id]).await;
+        assert_eq!(assignments(&stage), before);
+    }
+}
