@@ -80,8 +80,6 @@ fn elsewhere(canary: Canary) -> Option<Test> {
         Canary::AbortedKeysCompact => {
             test("--test=testing", "compaction_keeps_the_last_committed_record_of_each_key")
         }
-        // The simulated disks report no size.
-        Canary::MovesWithoutRoom => test("--test=state", "no_move_takes_a_disk_past_its_limit"),
         // The simulated brokers enforce no ACLs.
         Canary::DestinationNotAuthorized => test(
             "--test=simulator",
@@ -104,6 +102,7 @@ fn focus(canary: Canary) -> &'static str {
             "--only-tiering"
         }
         Canary::SnapshotWithoutRecords | Canary::CopyNotReserved => "--only-compaction",
+        Canary::MovesWithoutRoom => "--only-balancer",
         _ => "",
     }
 }

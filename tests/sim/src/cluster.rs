@@ -48,13 +48,8 @@ pub(crate) fn host(id: u32) -> String {
     format!("broker-{id}")
 }
 
-/// The rack of a broker. Each has its own, so racks never restrict where a replica may go.
-pub(crate) fn rack(id: u32) -> String {
-    format!("rack-{id}")
-}
-
-/// A broker's `storage.free_min`. Some brokers reject writes before the disk is full, and the others
-/// run into ENOSPC.
+/// A broker's usual `storage.free_min`. Some brokers reject writes before the disk is full, and the
+/// others run into ENOSPC.
 pub(crate) const fn free_min(id: u32) -> u64 {
     if id.is_multiple_of(2) { 256 << 10 } else { 0 }
 }
@@ -148,6 +143,11 @@ impl Machine {
             Self::new(plan, host(id), config(id, plan, host), sim, storms.clone(), store, trace)
         });
         let mut machines: Vec<_> = machines.collect();
+        for (machine, bytes) in machines.iter_mut().zip(plan.estate.iter().flat_map(|it| &it.disks))
+        {
+            machine.disk.set_known_size(*bytes);
+            machine.may_end = true;
+        }
         let first = plan.brokers as usize;
         machines[first..].iter_mut().for_each(|machine| machine.take_away(sim));
         machines
@@ -274,7 +274,7 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings 
     let mut config = Config {
         broker_id: Some(id),
         data_dir: PathBuf::from(DATA_DIR),
-        rack: plan.racks.then(|| rack(id)),
+        rack: plan.racks.then(|| plan.rack(id)),
         initial_brokers: plan.first_ids().map(initial).collect(),
         ..Config::default()
     };
@@ -284,7 +284,7 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings 
         config.seeds = seeds.into_iter().map(|first| first.address).collect();
     }
     config.groups.coordinators = COORDINATORS;
-    config.storage.free_min = ByteSize(free_min(id));
+    config.storage.free_min = ByteSize(plan.free_min(id));
     // Some brokers throttle reads and writes.
     if id.is_multiple_of(3) {
         config.storage.read_rate_max = ByteSize::mib(4);
@@ -310,6 +310,9 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings 
     settings.replacement.bootstrap_wait = Some(Span::ms(0));
     // Brokers use the journal always, only while several partitions are written, or never.
     settings.journal.partitions_min = (id + plan.brokers + plan.partitions) % 3;
+    if let Some(estate) = &plan.estate {
+        settings.respread.after = Span(estate.stable_for);
+    }
     settings.mirror.sources_dir = Some(concat!(env!("CARGO_MANIFEST_DIR"), "/sources").into());
     settings.remote.url = plan.tiering.then(|| "file:///simulated".to_owned());
     settings.remote.delete_after = Span::ms(2_000);

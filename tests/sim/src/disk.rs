@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tidelog_log::disk::{Disk, File, Open};
+use tidelog_log::disk::{Disk, File, Measurement, Open};
 use tidelog_log::sim::{CrashPlan, Fault, Image, SimDisk};
 
 use crate::invariants::copies_keep_the_reserve::COPIED;
@@ -35,6 +35,8 @@ pub(crate) struct TracedDisk {
     flipped: Arc<Mutex<Vec<(PathBuf, u64)>>>,
     /// The size of a small disk, which stays after another program has filled and freed it.
     capacity: Arc<AtomicU64>,
+    /// Whether the broker learns that size.
+    is_size_known: Arc<AtomicBool>,
     /// The free bytes to which each sample resets the disk, or 0.
     pinned: Arc<AtomicU64>,
     /// For how long the disk has been below `storage.free_min`.
@@ -56,7 +58,7 @@ impl TracedDisk {
         let power = Arc::new(Mutex::new(Power::On));
         let (node, disk, lost) = (node.into(), SimDisk::new(), Arc::default());
         let (boots, failed, was_full) = (Arc::default(), Arc::default(), Arc::default());
-        let (flipped, pinned, low_for) = Default::default();
+        let (flipped, is_size_known, pinned, low_for) = Default::default();
         let capacity = Arc::new(AtomicU64::new(u64::MAX));
         Self {
             node,
@@ -68,6 +70,7 @@ impl TracedDisk {
             lost,
             flipped,
             capacity,
+            is_size_known,
             pinned,
             low_for,
             trace,
@@ -170,7 +173,7 @@ impl TracedDisk {
 
     /// Limits the free space to `bytes`.
     pub(crate) fn fill(&self, bytes: u64) {
-        self.disk.limit((self.used() + bytes).min(self.capacity.load(Ordering::Relaxed)));
+        self.disk.limit((self.used() + bytes).min(self.capacity()));
     }
 
     /// Gives the disk a size that leaves `free` bytes, or no limit.
@@ -179,6 +182,28 @@ impl TracedDisk {
         self.capacity.store(capacity, Ordering::Relaxed);
         self.pinned.store(0, Ordering::Relaxed);
         self.disk.limit(capacity);
+    }
+
+    /// Gives the disk a size that the broker learns, and with it the balancer.
+    pub(crate) fn set_known_size(&self, bytes: u64) {
+        self.is_size_known.store(true, Ordering::Relaxed);
+        self.capacity.store(bytes, Ordering::Relaxed);
+        self.disk.limit(bytes);
+    }
+
+    /// Adds a little space if less than `free` bytes are left, and more if a write has not fitted.
+    pub(crate) fn enlarge_if_below(&self, free: u64) {
+        let left = self.disk.free_bytes(Path::new("/")).unwrap_or_default();
+        if self.was_full() {
+            self.resize(Some(left.max(free) * 2));
+        } else if left < free {
+            self.resize(Some(free + free / 8));
+        }
+    }
+
+    /// The size of the disk.
+    pub(crate) fn capacity(&self) -> u64 {
+        self.capacity.load(Ordering::Relaxed)
     }
 
     /// Keeps `free` bytes free until the next [`TracedDisk::resize`].
@@ -200,10 +225,11 @@ impl TracedDisk {
     /// Removes all injected errors, and frees the space that [`TracedDisk::fill`] took.
     pub(crate) fn heal(&self) {
         self.disk.heal();
-        self.disk.limit(self.capacity.load(Ordering::Relaxed));
+        self.disk.limit(self.capacity());
     }
 
-    fn used(&self) -> u64 {
+    /// The total size of the files.
+    pub(crate) fn used(&self) -> u64 {
         self.image().listing().iter().map(|(_, bytes)| *bytes as u64).sum()
     }
 
@@ -303,6 +329,13 @@ impl Disk for TracedDisk {
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         self.disk.free_bytes(dir)
+    }
+
+    fn measure(&self, dir: &Path) -> io::Result<Measurement> {
+        let (free, capacity) = (self.free_bytes(dir)?, self.capacity());
+        let is_known = self.is_size_known.load(Ordering::Relaxed) && capacity < u64::MAX;
+        let used = is_known.then(|| capacity.saturating_sub(free));
+        Ok(Measurement { free, used, file_system: 0 })
     }
 }
 

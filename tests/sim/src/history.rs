@@ -113,6 +113,8 @@ pub(crate) struct History {
     pub(crate) mirror: Figures,
     /// What happened to the object store.
     pub(crate) tiering: Figures,
+    /// What the balancer did.
+    pub(crate) balancer: Figures,
     /// Cluster membership changes.
     pub(crate) changes: Changes,
     /// What the Kafka clients did.

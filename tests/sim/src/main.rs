@@ -10,8 +10,9 @@
 //! 1. `plan` derives the cluster, the workload and the fault schedule from the seed.
 //! 2. `simulation` advances all hosts in small steps of simulated time. Clients (`workload`,
 //!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `transactions`, `queues`, `keys`,
-//!    `combined`, `mirroring`, `tiering`, `steward`, `replacing`, `kafka`) record what they observe in the `history`. Between steps,
-//!    `faults` injects faults and `observer` inspects the disks.
+//!    `combined`, `mirroring`, `tiering`, `balancing`, `steward`, `replacing`, `kafka`) record what
+//!    they observe in the `history`. Between steps, `faults` injects faults and `observer`
+//!    inspects the disks.
 //! 3. For the last third of the load all faults are healed, and the cluster must recover.
 //! 4. The `invariants` are checked against the history, the trace and the disks.
 //!
@@ -23,6 +24,7 @@
 //! to generate `docs/reliability.md`.
 
 mod application;
+mod balancing;
 mod bandwidth;
 mod canaries;
 mod cluster;

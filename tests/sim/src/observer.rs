@@ -8,7 +8,7 @@ use std::time::Duration;
 use tidelog_log::disk::read_all;
 use tidelog_types::{BrokerId, Term};
 
-use crate::cluster::{DATA_DIR, free_min};
+use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
 use crate::history::Shared;
 use crate::invariants::rot_is_found::Rotten;
@@ -116,7 +116,7 @@ impl Observer {
         if now >= self.space_at {
             self.space_at = now + SPACE_EVERY;
             for (broker, disk) in (1..).zip(&self.disks) {
-                disk.compare_free_space(free_min(broker), SPACE_EVERY);
+                disk.compare_free_space(self.plan.free_min(broker), SPACE_EVERY);
             }
         }
         let elected = self.elected();

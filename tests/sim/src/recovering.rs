@@ -53,7 +53,7 @@ impl WorstDay {
         };
         // The survivor must hold every partition. That rules out clusters of more than three
         // brokers, and those with a wiped broker that was not replaced.
-        let are_whole = plan.roster.is_some() || !plan.wipes();
+        let are_whole = plan.roster.is_some() && plan.estate.is_none() || !plan.wipes();
         let has_one = dice.percent(30) && brokers.len() == 3 && are_whole;
         has_one.then(|| Self {
             left: brokers[dice.within(0..3) as usize],

@@ -62,6 +62,9 @@ struct Arguments {
     /// Run the Rust client under a difficult application and network, on healthy brokers
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "replace", "every_workload"])]
     only_application: bool,
+    /// Run the balancer with 3 to 12 brokers, finite disks, uneven racks and a growing topic
+    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "only_application", "replace", "every_workload"])]
+    only_balancer: bool,
     /// Wipe a disk in every seed, and replace that broker under further faults
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined"])]
     replace: bool,
@@ -130,6 +133,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = flag.or(arguments.only_tiering.then_some("--only-tiering"));
     let flag = flag.or(arguments.only_compaction.then_some("--only-compaction"));
     let flag = flag.or(arguments.only_application.then_some("--only-application"));
+    let flag = flag.or(arguments.only_balancer.then_some("--only-balancer"));
     let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
@@ -163,6 +167,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_compaction();
     } else if arguments.only_application {
         plan.focus_on_application();
+    } else if arguments.only_balancer {
+        plan.focus_on_balancer();
     } else if arguments.replace {
         plan.add_replacement();
     }

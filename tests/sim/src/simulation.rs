@@ -88,6 +88,8 @@ pub(crate) struct Report {
     mirror: Figures,
     /// What happened to the object store.
     tiering: Figures,
+    /// What the balancer did.
+    balancer: Figures,
     /// The Raft groups in which a torn tail still blocked an election after healing.
     excused_waits: u64,
     /// The optional workloads and scenarios of the run.
@@ -133,6 +135,7 @@ impl Report {
         figures.add(self.keys.clone());
         figures.add(self.mirror.clone());
         figures.add(self.tiering.clone());
+        figures.add(self.balancer.clone());
         // The report needs these figures even if no seed had Kafka clients.
         figures.count("Kafka records acked", 0);
         figures.count("Kafka records read", 0);
@@ -198,6 +201,9 @@ impl fmt::Display for Report {
             write!(f, ", {joined} of {to_join} brokers joined, {drained} of {to_leave} drained")?;
             write!(f, " ({called_off} times called off), {removed} removed")?;
         }
+        if let moves @ [_, ..] = &self.balancer.with("moves for ")[..] {
+            write!(f, ", the balancer's moves {moves:?}")?;
+        }
         if self.has_replaced {
             write!(f, ", a broker replaced")?;
         }
@@ -259,6 +265,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
     }
     let found = trace.look(|text| rot_is_found::check(observer.rotten(), text));
     stage.history.note("rot_is_found", found);
+    let steered = plan.roster.as_ref().filter(|_| plan.estate.is_none());
     let history = stage.history.lock();
     let report = Report {
         acked: history.acks.len(),
@@ -270,8 +277,8 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         fired: injector.fired,
         paired: injector.paired,
         changes: history.changes.clone(),
-        to_join: plan.roster.as_ref().map_or(0, |roster| roster.joins.len()),
-        to_leave: plan.roster.as_ref().map_or(0, |roster| roster.leaves.len()),
+        to_join: steered.map_or(0, |roster| roster.joins.len()),
+        to_leave: steered.map_or(0, |roster| roster.leaves.len()),
         has_replaced: trace.look(|text| text.contains(replacing::ADMITTED)),
         worst_days: u64::from(comes),
         kafka: history.kafka.clone(),
@@ -280,6 +287,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         keys: history.keys.clone(),
         mirror: history.mirror.clone(),
         tiering: history.tiering.clone(),
+        balancer: history.balancer.clone(),
         has_only_keys: plan.has_only_keys,
         has_only_combined: plan.has_only_combined,
         application: None,
@@ -319,7 +327,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
             Some(roles) if roles.glances => clients.spawn_local(stage.clone().glance_with_kafka()),
             _ => clients.spawn_local(stage.clone().glance()),
         };
-        if let Some(roster) = &stage.plan.roster {
+        if let Some(estate) = &stage.plan.estate {
+            clients.spawn_local(stage.clone().watch_balancer(estate.clone()));
+        } else if let Some(roster) = &stage.plan.roster {
             clients.spawn_local(stage.clone().change_brokers(roster.clone()));
         }
         if let Some(approval) = stage.plan.replacement {

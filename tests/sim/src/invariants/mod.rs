@@ -6,8 +6,8 @@
 //! `healed_partitions_take_writes`, `healed_groups_answer`, `readers_recover`,
 //! `brokers_end_by_faults_alone`, `the_last_one_goes_on`, `the_lost_stay_out`,
 //! `views_are_readable`, `views_are_in_order`, `changes_of_brokers_come_to_an_end`,
-//! `the_removed_are_turned_away`, `clients_come_to_an_end`, `nothing_panics`. The module
-//! `transactions`, `queues`, `keys`, `mirroring` and `tiering` list their own.
+//! `the_removed_are_turned_away`, `clients_come_to_an_end`, `nothing_panics`. The modules
+//! `transactions`, `queues`, `keys`, `mirroring`, `tiering` and `balancing` list their own.
 
 pub(crate) mod acked_records_survive;
 pub(crate) mod acks_are_durable_at_a_majority;

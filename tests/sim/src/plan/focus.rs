@@ -1,9 +1,13 @@
 //! The variants of a plan that the `--only-…` flags select.
 
+use std::time::Duration;
+
 use super::{FAULTS_FROM, Plan};
+use crate::balancing::Estate;
 use crate::cluster::REPLICAS;
 use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
+use crate::roster::{After, Roster};
 
 impl Plan {
     /// Keeps only three healthy brokers. `application` draws its own load and faults.
@@ -11,7 +15,7 @@ impl Plan {
         self.focus_on_queues();
         (self.brokers, self.replicas, self.roster, self.replacement) = (3, REPLICAS, None, None);
         (self.queues, self.moves, self.racks, self.tiering) = (false, false, false, false);
-        (self.probe, self.faults) = (std::time::Duration::from_millis(250), Vec::new());
+        (self.probe, self.faults) = (Duration::from_millis(250), Vec::new());
     }
 
     /// Keeps the cluster and the faults, but runs only a queue and a light load of plain records.
@@ -50,7 +54,63 @@ impl Plan {
         self.focus_on_queues();
         self.tiering = true;
         self.segment_bytes = self.segment_bytes.min(16 * 1024);
-        let chosen = Dice::new(self.seed, "tiered workload").within(0..8);
+        self.choose_workload(Dice::new(self.seed, "tiered workload").within(0..8));
+    }
+
+    /// Runs 3 to 12 brokers on finite disks, with a growing topic and at most one other workload.
+    pub(crate) fn focus_on_balancer(&mut self) {
+        let mut dice = Dice::new(self.seed, "balancer");
+        self.focus_on_queues();
+        self.choose_workload(dice.within(0..15));
+        (self.racks, self.tiering, self.powerless, self.replacement) = (true, false, None, None);
+        (self.partitions, self.replicas) = (dice.within(2..5) as u32, REPLICAS);
+        (self.value_bytes_max, self.segment_bytes) = (1_000, self.segment_bytes.max(16 * 1024));
+        self.probe = Duration::from_millis(250);
+        self.brokers = dice.pick(&[3, 3, 5]);
+        let machines = self.brokers + dice.pick(&[0, 1, 1, 2, 2, 3, 4, 7]);
+        let span_ms = (self.heal - FAULTS_FROM).as_millis() as u64;
+        // A broker that joins when the load ends is balanced with constant inputs.
+        let mut join =
+            |id| (id, if dice.percent(25) { self.end } else { FAULTS_FROM + dice.ms(0..span_ms) });
+        self.roster = Some(Roster {
+            joins: (self.brokers + 1..=machines).map(&mut join).collect(),
+            leaves: Vec::new(),
+            leaves_from: FAULTS_FROM,
+            calls_off_max: 0,
+            after: After::Off,
+        });
+        let estate = Estate::draw(self.seed, self.brokers, machines);
+        // This decides whether the operator's moves, drains and rebalances are among the faults.
+        self.moves = dice.percent(25);
+        self.faults = self.draw_faults(&mut dice);
+        self.faults.retain(|fault| fault.kind != Kind::SmallDisk);
+        self.add_outages(&estate, &mut dice);
+        (self.moves, self.estate) = (true, Some(estate));
+    }
+
+    /// In some seeds, loses a broker for good, or a rack for longer than `replicas.rebuild_after`.
+    fn add_outages(&mut self, estate: &Estate, dice: &mut Dice) {
+        let span = self.heal - FAULTS_FROM;
+        let mut draw = |plan: &Self, kind, percent| {
+            let at = FAULTS_FROM + dice.ms(0..span.as_millis() as u64 * 3 / 4);
+            let broker = dice.within(1..u64::from(plan.brokers) + 1) as u32;
+            let fault = Fault { broker, aim: None, ..plan.fault(at, &[kind], dice) };
+            dice.percent(percent).then_some(fault)
+        };
+        if let Some(wipe) = draw(self, Kind::Wipe, 30) {
+            self.faults.retain(|fault| !fault.kind.is_lasting());
+            self.faults.push(wipe);
+        }
+        if let Some(kill) = draw(self, Kind::Kill, 30) {
+            let rack = |id: &u32| estate.racks[*id as usize - 1];
+            let in_rack = self.ids().filter(|id| rack(id) == rack(&kill.broker));
+            self.faults.extend(in_rack.map(|broker| Fault { broker, lasts: span / 3, ..kill }));
+        }
+        self.faults.sort_by_key(|fault| fault.at);
+    }
+
+    /// Runs the optional workload with the number `chosen`, if there is one.
+    fn choose_workload(&mut self, chosen: u64) {
         for (workload, number) in [
             &mut self.trims,
             &mut self.views,

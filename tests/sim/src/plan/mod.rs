@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use tidelog_types::TopicId;
 
-use crate::cluster::{REPLICAS, rack};
+use crate::balancing::{Estate, RESERVE};
+use crate::cluster::{REPLICAS, free_min};
 use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
 use crate::kafka::Roles;
@@ -71,6 +72,8 @@ pub(crate) struct Plan {
     pub(crate) moves: bool,
     /// The brokers that join and leave, if any.
     pub(crate) roster: Option<Roster>,
+    /// The racks and disks of a run with `--only-balancer`.
+    pub(crate) estate: Option<Estate>,
     /// Who admits the broker that loses its disk. Without anyone, that broker never returns.
     pub(crate) replacement: Option<Approval>,
     /// Partitions of the topic.
@@ -152,7 +155,17 @@ impl Plan {
     /// The rack of the client `name`, which is that of one broker. It is empty without racks.
     pub(crate) fn rack_of_client(&self, name: &str) -> String {
         let broker = Dice::new(self.seed, name).within(1..u64::from(self.machines()) + 1);
-        if self.racks { rack(broker as u32) } else { String::new() }
+        if self.racks { self.rack(broker as u32) } else { String::new() }
+    }
+
+    /// The rack of a broker. Without an estate each has its own, so racks never restrict a replica.
+    pub(crate) fn rack(&self, id: u32) -> String {
+        format!("rack-{}", self.estate.as_ref().map_or(id, |estate| estate.racks[id as usize - 1]))
+    }
+
+    /// A broker's `storage.free_min`.
+    pub(crate) const fn free_min(&self, id: u32) -> u64 {
+        if self.estate.is_some() { RESERVE } else { free_min(id) }
     }
 
     /// Derives the plan for `seed` with a load of duration `length`. `calm` disables faults.
@@ -169,6 +182,7 @@ impl Plan {
             brokers,
             moves,
             roster: Roster::draw(seed, brokers, FAULTS_FROM, heal),
+            estate: None,
             replacement: None,
             partitions: dice.within(1..5) as u32,
             replicas: REPLICAS,
@@ -314,9 +328,9 @@ impl Plan {
             let kinds: &[Kind] =
                 if stay { &Kind::LASTING } else { &[Kind::Wipe, Kind::Unreadable] };
             let mut fault = self.fault(at, kinds, dice);
-            if let Some(roster) = &self.roster {
+            if let Some(leaves) = self.roster.as_ref().and_then(|roster| roster.leaves.first()) {
                 // The broker that loses its disk must be one that leaves the cluster.
-                (fault.broker, fault.aim) = (roster.leaves[0], None);
+                (fault.broker, fault.aim) = (*leaves, None);
             }
             faults.push(fault);
         }
