@@ -1,9 +1,10 @@
 //! Finds the brokers that have room for new replicas, and collects the planner's facts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_proto::v1::{DescribeReplicasRequest, HostedReplica};
+use tidelog_proto::v1::{DescribeReplicasRequest, DescribeReplicasResponse, HostedReplica};
 use tidelog_state::metadata::plan::{Facts, Mark};
 use tidelog_state::metadata::{Broker, Machine, REPLICATION_FACTOR_DEFAULT_MAX};
 use tidelog_types::{BrokerId, DiskUsage, PartitionId, RaftGroupId};
@@ -18,6 +19,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Survey {
     pub(crate) facts: Facts,
     pub(crate) waiting: BTreeSet<(RaftGroupId, BrokerId)>,
+    /// The metadata from before the brokers were asked.
+    pub(crate) machine: Arc<Machine>,
+    /// The brokers that have responded.
+    pub(crate) respondents: BTreeSet<BrokerId>,
+    /// How many voters have reported each partition's size.
+    reports: BTreeMap<RaftGroupId, usize>,
 }
 
 impl Cluster {
@@ -40,20 +47,31 @@ impl Cluster {
 
     /// Asks all live brokers for the sizes of their replicas. A partition's size is its largest replica's.
     pub(crate) async fn survey_replicas(&self) -> Survey {
-        let request = DescribeReplicasRequest {};
+        let (request, machine) = (DescribeReplicasRequest {}, self.machine());
         let replies = self.ask_all(self.live_brokers(), &request, RESPONSE_TIMEOUT).await;
-        let others = replies.responses.into_iter().map(|(id, response)| (id, response.replicas));
-        let machine = self.machine();
-        let mut survey = Survey { facts: self.local_facts(&machine), waiting: BTreeSet::new() };
-        for (id, replicas) in others.chain([(self.me.broker, self.hosted_replicas())]) {
-            replicas.iter().for_each(|replica| survey.add(&machine, id, replica));
+        let mut responses = replies.responses;
+        responses.insert(self.me.broker, self.describe_replicas().await);
+        let mut survey = Survey {
+            facts: self.local_facts(&machine),
+            waiting: BTreeSet::new(),
+            machine,
+            respondents: responses.keys().copied().collect(),
+            reports: BTreeMap::new(),
+        };
+        for (id, response) in responses {
+            // A probe can be older than the last copy or deletion, which the plan would then repeat.
+            if let Some(disk) = survey.facts.disks.get_mut(&id) {
+                disk.free = response.disk_free_bytes.unwrap_or(disk.free);
+            }
+            survey.facts.journals.insert(id, response.journal_bytes);
+            response.replicas.iter().for_each(|replica| survey.add(id, replica));
             tokio::task::yield_now().await;
         }
         survey
     }
 
     /// Describes this broker's replicas.
-    pub(crate) fn hosted_replicas(&self) -> Vec<HostedReplica> {
+    pub(crate) async fn describe_replicas(&self) -> DescribeReplicasResponse {
         let waiting = BTreeSet::from_iter(self.node.waiting_for_space());
         let hosted = self.hosted.all().into_iter().map(|replica| HostedReplica {
             topic: replica.topic.to_string(),
@@ -62,7 +80,12 @@ impl Cluster {
             out_of_service: replica.is_out_of_service(),
             waits_for_space: waiting.contains(&replica.group),
         });
-        hosted.collect()
+        DescribeReplicasResponse {
+            broker_id: self.me.broker.0,
+            replicas: hosted.collect(),
+            disk_free_bytes: self.node.measure_free_bytes().await,
+            journal_bytes: self.node.journal_bytes(),
+        }
     }
 
     /// The brokers that should get no replica of a new partition: the dead ones, and those with full disks
@@ -88,12 +111,26 @@ impl Cluster {
 }
 
 impl Survey {
-    fn add(&mut self, machine: &Machine, id: BrokerId, replica: &HostedReplica) {
+    /// Whether a partition may be larger than reported. A majority of its voters includes one with all
+    /// committed records. A partition without a live majority cannot grow, and is never copied.
+    pub(crate) fn is_size_in_doubt(&self, group: RaftGroupId) -> bool {
+        let reports = self.reports.get(&group).copied().unwrap_or_default();
+        self.machine.partition(group).is_none_or(|partition| {
+            reports * 2 <= partition.voters.len()
+                && partition.has_majority(|node| self.facts.live.contains(&node.broker))
+        })
+    }
+
+    fn add(&mut self, id: BrokerId, replica: &HostedReplica) {
+        let machine = &self.machine;
         let Some(topic) = machine.topic_by_name(&replica.topic) else { return };
         let group = RaftGroupId::new(topic.id, PartitionId(replica.partition));
         let bytes = self.facts.bytes.entry(group).or_default();
         *bytes = replica.log_bytes.max(*bytes);
-        if machine.partition(group).is_some_and(|it| machine.arriving(it).any(|new| new == id)) {
+        let Some(partition) = machine.partition(group) else { return };
+        let is_voter = partition.voters.iter().any(|node| node.broker == id);
+        *self.reports.entry(group).or_default() += usize::from(is_voter);
+        if machine.arriving(partition).any(|new| new == id) {
             self.facts.copied.insert((group, id), replica.log_bytes);
             self.waiting.extend(replica.waits_for_space.then_some((group, id)));
         }

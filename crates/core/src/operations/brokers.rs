@@ -101,9 +101,7 @@ impl Session {
         _: DescribeReplicasRequest,
     ) -> Result<DescribeReplicasResponse, Error> {
         self.authorize(Operation::Describe, Resource::Cluster)?;
-        let cluster = self.core.cluster()?;
-        let replicas = cluster.hosted_replicas();
-        Ok(DescribeReplicasResponse { broker_id: self.core.config.broker().0, replicas })
+        Ok(self.core.cluster()?.describe_replicas().await)
     }
 }
 

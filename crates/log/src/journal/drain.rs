@@ -19,6 +19,8 @@ pub(super) struct JournalFile {
     pub(super) path: PathBuf,
     members: BTreeMap<RaftGroupId, Member>,
     writes: usize,
+    /// The length of the file.
+    pub(super) bytes: u64,
 }
 
 /// A log that has writes in the journal. Its segment must be synced even if the log is dropped.
@@ -31,7 +33,7 @@ pub(crate) struct Member {
 
 impl JournalFile {
     pub(super) const fn new(path: PathBuf) -> Self {
-        Self { path, members: BTreeMap::new(), writes: 0 }
+        Self { path, members: BTreeMap::new(), writes: 0, bytes: 0 }
     }
 
     /// Records one write of a log.

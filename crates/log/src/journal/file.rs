@@ -56,6 +56,11 @@ impl Writer {
         self.end
     }
 
+    /// The length of the file.
+    pub(super) const fn file_bytes(&self) -> u64 {
+        self.file_end
+    }
+
     /// Writes and syncs a frame.
     pub(super) fn append(&mut self, frame: Frame) -> io::Result<()> {
         let [head, mut rest] = frame.finish(self.end);

@@ -168,6 +168,13 @@ impl Journal {
         self.state().is_low_on_space = is_low;
     }
 
+    /// The disk space that the journal's files take until they are drained.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        self.state().files.iter().map(|file| file.bytes).sum()
+    }
+
     /// Whether the journal has no files, so that all acknowledged entries are in synced segments.
     #[must_use]
     pub fn is_empty(&self) -> bool {

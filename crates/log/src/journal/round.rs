@@ -107,10 +107,16 @@ impl Journal {
             self.stats.count(writer.bytes() - start);
             Ok(writer.bytes())
         })();
+        let mut state = self.state();
         if appended.is_err() {
-            self.state().paused_ticks = PAUSE_TICKS;
+            state.paused_ticks = PAUSE_TICKS;
         }
-        if !appended.as_ref().is_ok_and(|bytes| !self.state().is_file_full(*bytes)) {
+        if let (Some(file), Some(writer)) = (state.files.last_mut(), &*writer) {
+            file.bytes = writer.file_bytes();
+        }
+        let takes_more = appended.as_ref().is_ok_and(|bytes| !state.is_file_full(*bytes));
+        drop(state);
+        if !takes_more {
             *writer = None;
             drop(writer);
             self.drain_later();

@@ -1227,6 +1227,13 @@ pub struct DescribeReplicasResponse {
     /// The broker's replicas, including those of internal partitions.
     #[prost(message, repeated, tag = "2")]
     pub replicas: ::prost::alloc::vec::Vec<HostedReplica>,
+    /// The free space on the broker's disk, measured for this request. Absent from older versions, and if
+    /// the disk does not respond.
+    #[prost(uint64, optional, tag = "3")]
+    pub disk_free_bytes: ::core::option::Option<u64>,
+    /// The disk space that the journal takes, and returns when the disk runs low.
+    #[prost(uint64, tag = "4")]
+    pub journal_bytes: u64,
 }
 /// HostedReplica is a replica on a broker.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

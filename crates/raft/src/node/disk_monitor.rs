@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tracing::{error, info, warn};
 
-use super::Shared;
+use super::{Node, Shared};
 use crate::store::disk_space::DiskSpace;
 
 /// The interval between checks of the disk's free space. With a longer interval, more is written
@@ -110,10 +110,28 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
                 && votes.in_flight().oldest().is_none()
                 && votes.space_waiters().waiter_count() == 0
         };
-        ticker.tick(CHECK_INTERVAL).await;
-        while is_idle() && Instant::now() < idle_until {
+        let pause = async {
             ticker.tick(CHECK_INTERVAL).await;
+            while is_idle() && Instant::now() < idle_until {
+                ticker.tick(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = pause => {}
+            () = shared.measurement_wanted.notified() => {}
         }
+    }
+}
+
+impl Node {
+    /// Measures the free bytes now. Returns `None` if the disk does not answer in time.
+    #[doc(hidden)]
+    pub async fn measure_free_bytes(&self) -> Option<u64> {
+        let mut measured = self.shared.measured.subscribe();
+        self.shared.measurement_wanted.notify_one();
+        timeout(RESPONSE_TIMEOUT, measured.changed()).await.ok()?.ok()?;
+        self.free_bytes()
     }
 }
 

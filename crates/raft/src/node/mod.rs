@@ -120,6 +120,8 @@ struct Shared {
     space: watch::Sender<DiskSpace>,
     /// The space on the disk, once known.
     measured: watch::Sender<Option<tidelog_log::disk::Measurement>>,
+    /// Makes the disk monitor measure at once.
+    measurement_wanted: tokio::sync::Notify,
     budget: Arc<SpaceBudget>,
     problems: Problems,
     /// The skew-corrected clock that all Raft groups use.
@@ -223,6 +225,7 @@ impl Node {
             stopped: watch::Sender::new(false),
             space: watch::Sender::new(DiskSpace::default()),
             measured: watch::Sender::default(),
+            measurement_wanted: tokio::sync::Notify::new(),
             clocks,
             clock_was_skewed: AtomicBool::new(false),
             tasks: Mutex::new(JoinSet::new()),

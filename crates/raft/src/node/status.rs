@@ -82,6 +82,13 @@ impl Node {
         self.shared.measured.borrow().map(|measurement| measurement.free)
     }
 
+    /// The disk space that the journal takes, and returns when the disk runs low.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn journal_bytes(&self) -> u64 {
+        self.shared.votes.journal().disk_bytes()
+    }
+
     /// The disks of the live nodes, where their sizes are known.
     #[doc(hidden)]
     #[must_use]

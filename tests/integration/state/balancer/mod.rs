@@ -3,9 +3,9 @@
 mod properties;
 mod world;
 
-use tidelog_state::metadata::plan::{Facts, check_room, next_moves, reverts, worst_loss};
+use tidelog_state::metadata::plan::{Facts, Goals, check_room, next_moves, reverts, worst_loss};
 use tidelog_state::metadata::{
-    BalancerMode, ClusterSetting, Command, Machine, MoveReason, Outcome, PartitionMove,
+    BalancerMode, ClusterSetting, Command, Machine, MoveReason, Outcome, PartitionMove, PlannedMove,
 };
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, PartitionId, RaftGroupId, TopicId};
 
@@ -95,6 +95,11 @@ fn a_blocked_move_is_reverted_or_redirected_unless_it_is_manual() {
     );
     world.apply(&Command::Balance { moves: reverts(&world.machine) }).unwrap();
     assert_eq!(world.arrivals(&start), []);
+    let reverted = |group| world.machine.move_reason(group) == Some(MoveReason::Revert);
+    let moves = next_moves(&world.machine, &world.facts(), ALL_GOALS).moves;
+    let repeats =
+        |it: &&PlannedMove| reverted(it.to.group) && it.to.replicas.iter().any(|id| id.0 > 3);
+    assert_eq!(moves.iter().find(repeats), None);
 
     let (mut world, _) = grown();
     world.apply(&Command::DrainBroker { broker: BrokerId(1), draining: true }).unwrap();
@@ -132,6 +137,30 @@ fn a_full_disk_is_not_relieved_onto_its_own_file_system() {
     let proposal = next_moves(&world.machine, &facts, ALL_GOALS);
     assert!(proposal.moves.iter().all(|it| it.reason == MoveReason::Evenness), "{proposal:?}");
     assert_eq!(proposal.shortfalls, []);
+}
+
+#[test]
+fn a_relief_ends_at_the_low_mark_and_begins_again_only_at_the_high_mark() {
+    let mut world = World::with_equal_brokers(3);
+    let full = BrokerId(1);
+    let goals = Goals { evenness: false, ..ALL_GOALS };
+    world.create(300, 1, || 2 * GIB);
+    world.sizes.insert(full, 220 * GIB);
+    let mut dice = Dice(1);
+    while !world.review().relieving.is_empty() {
+        while world.finish_some(&mut dice) {}
+    }
+    while world.finish_some(&mut dice) {}
+    let used = world.used()[&full];
+    assert!(used <= 220 * GIB * 75 / 100, "{}", used / GIB);
+
+    world.sizes.insert(full, used * 100 / 84);
+    let mut facts = world.facts();
+    assert_eq!(next_moves(&world.machine, &facts, goals).moves, []);
+    facts.disks.get_mut(&full).unwrap().free -= 10 * GIB;
+    assert_ne!(next_moves(&world.machine, &facts, goals).moves, []);
+    facts.journals.insert(full, 10 * GIB);
+    assert_eq!(next_moves(&world.machine, &facts, goals).moves, []);
 }
 
 #[test]

@@ -94,7 +94,7 @@ fn every_goal_is_met_or_named() {
 /// Whether the `replicas` fit on other brokers, by trying all placements.
 fn can_place(world: &World, room: &mut [u64], replicas: &[RaftGroupId]) -> bool {
     let Some((group, rest)) = replicas.split_first() else { return true };
-    let needed = world.bytes[group] + world.bytes[group] / 32;
+    let needed = world.bytes[group] + world.bytes[group] / 32 + (256 << 10);
     (0..room.len()).any(|at| {
         let holders = &world.machine.partition(*group).unwrap().replicas;
         if holders.contains(&BrokerId(at as u32 + 1)) || room[at] < needed {

@@ -25,6 +25,7 @@ pub(super) struct World {
     pub(super) bytes: BTreeMap<RaftGroupId, u64>,
     pub(super) lost: BTreeSet<BrokerId>,
     pub(super) now: Timestamp,
+    relieving: BTreeSet<BrokerId>,
 }
 
 fn spec(id: BrokerId, rack: Option<&str>) -> BrokerSpec {
@@ -131,6 +132,7 @@ impl World {
             lost: self.lost.clone(),
             disks,
             bytes: self.bytes.clone(),
+            relieving: self.relieving.clone(),
             now: self.now,
             ..Facts::default()
         }
@@ -139,6 +141,7 @@ impl World {
     /// Plans and starts the next moves.
     pub(super) fn review(&mut self) -> Proposal {
         let proposal = next_moves(&self.machine, &self.facts(), ALL_GOALS);
+        self.relieving.clone_from(&proposal.relieving);
         self.apply(&Command::Balance { moves: proposal.moves.clone() }).unwrap();
         for planned in &proposal.moves {
             let assigned = &self.machine.partition(planned.to.group).unwrap().replicas;

@@ -5,7 +5,8 @@
 //! [planner](tidelog_state::metadata::plan) choose the next few moves, proposes them, and publishes a
 //! [`Report`]. A cluster that needs nothing is reviewed once per `balancer.stable_for`.
 //!
-//! The loop keeps only timers and progress samples in memory. A new controller starts those again.
+//! The loop keeps only timers and progress in memory. A new controller starts the timers again, and
+//! continues a relief only above the high mark.
 
 mod growth;
 mod policy;
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use tidelog_proto::v1::Error;
 use tidelog_raft::Role;
-use tidelog_state::metadata::plan::{Facts, Goals, Mark, next_moves, worst_loss};
+use tidelog_state::metadata::plan::{Facts, Goals, Mark, Proposal, next_moves, worst_loss};
 use tidelog_state::metadata::{
     BalancerMode, Command, Machine, Outcome, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX,
 };
@@ -32,7 +33,6 @@ pub(crate) use self::policy::Policy;
 use self::progress::Progress;
 pub(crate) use self::report::{Report, describe_shortfall, mode_warning};
 use crate::Core;
-use crate::cluster::capacity::Survey;
 use crate::cluster::{Cluster, unexpected};
 use crate::request::task_failed;
 
@@ -111,6 +111,8 @@ struct Balancer {
     valid_for: Duration,
     /// The factor by which the cluster's size stretches the pauses.
     stretch: u32,
+    /// The brokers whose relief has begun, and needs more moves.
+    relieving: BTreeSet<BrokerId>,
     progress: Progress,
     growth: Growth,
 }
@@ -126,6 +128,7 @@ impl Balancer {
             reviewed_at: Instant::now(),
             valid_for: Duration::MAX,
             stretch: 1,
+            relieving: BTreeSet::new(),
             progress: Progress::default(),
             growth: Growth::default(),
         }
@@ -211,40 +214,65 @@ impl Balancer {
         cluster: &Cluster,
         policy: &Policy,
     ) -> Result<(), Error> {
-        let Survey { mut facts, waiting } = cluster.survey_replicas().await;
+        let mut survey = cluster.survey_replicas().await;
         // Catch up first, so that a deposed controller does not undo a newer reassignment.
-        if cluster.refresh().await.is_err() {
+        let is_current = cluster.refresh().await.is_ok();
+        let machine = cluster.machine();
+        // A copy that has finished since its broker responded would count neither as used nor as incoming.
+        let changed = machine.changed_topics(&survey.machine);
+        if !is_current || changed.into_iter().any(|topic| self.moving.contains(&topic)) {
             self.has_news = true;
             return Ok(());
         }
-        let (machine, Situation { lost, written_off, goals, .. }) =
-            (cluster.machine(), self.situation.clone());
+        let Situation { lost, written_off, goals, .. } = self.situation.clone();
+        let facts = &mut survey.facts;
         facts.lost = lost.difference(&facts.live).copied().collect();
         facts.written_off = written_off;
+        facts.relieving.clone_from(&self.relieving);
+        facts.takers.retain(|id| survey.respondents.contains(id));
         self.stretch = (1 + facts.bytes.len() / PARTITIONS_PER_PAUSE) as u32;
-        self.progress.update(&machine, &facts, &waiting);
+        self.progress.update(&machine, facts, &survey.waiting);
         facts.blocked = self.progress.blocked(&machine);
-        let filling = self.growth.forecast(&machine, &facts, policy.stable_for);
+        let filling = self.growth.forecast(&machine, facts, policy.stable_for);
         let snapshot = Arc::clone(&machine);
         let planned = core.env.blocking(move || {
             let is_on = snapshot.balancer_mode() == BalancerMode::On;
-            let loss = is_on.then(|| worst_loss(&snapshot, &facts)).flatten();
-            (next_moves(&snapshot, &facts, goals), loss, facts.bytes)
+            let loss = is_on.then(|| worst_loss(&snapshot, &survey.facts)).flatten();
+            (next_moves(&snapshot, &survey.facts, goals), loss, survey)
         });
-        let (proposal, loss, bytes) = planned.await.map_err(task_failed)?;
-        let mut report = Report::new(&machine, &self.progress, &proposal.shortfalls, loss, bytes);
-        report.warnings.extend(filling.into_iter().take(report::WARNINGS_MAX));
+        let (Proposal { mut moves, shortfalls, relieving, .. }, loss, survey) =
+            planned.await.map_err(task_failed)?;
+        self.relieving = relieving;
         let is_watching = !self.situation.crowded.is_empty() && self.situation.live.len() > 1;
-        if report.warnings.is_empty() && !is_watching {
+        let is_unfinished =
+            !moves.is_empty() || !survey.facts.live.is_subset(&survey.respondents) || is_watching;
+        moves.retain(|planned| {
+            planned.to.group.topic.is_internal() || !survey.is_size_in_doubt(planned.to.group)
+        });
+        let mut report =
+            Report::new(&machine, &self.progress, &shortfalls, loss, survey.facts.bytes);
+        report.warnings.extend(filling.into_iter().take(report::WARNINGS_MAX));
+        if report.warnings.is_empty() && !is_unfinished {
             self.valid_for = Duration::MAX;
         }
         cluster.balancer.send_replace(Some(Arc::new(report)));
-        let Some(first) = proposal.moves.first() else { return Ok(()) };
-        let reason = report::name_of(first.reason);
-        let partitions =
-            start_moves(cluster, proposal.moves, Instant::now() + PROPOSE_TIMEOUT).await?;
-        info!(partitions, reason, "started partition moves");
-        self.has_news = true;
+        if !moves.is_empty() {
+            moves.iter().for_each(|planned| log_move(&machine, planned));
+            start_moves(cluster, moves, Instant::now() + PROPOSE_TIMEOUT).await?;
+            self.has_news = true;
+        }
         Ok(())
     }
+}
+
+fn log_move(machine: &Machine, planned: &PlannedMove) {
+    let Some(partition) = machine.partition(planned.to.group) else { return };
+    let list = |ids: &[BrokerId]| Vec::from_iter(ids.iter().map(BrokerId::to_string)).join(",");
+    info!(
+        name = %machine.partition_name(planned.to.group),
+        from = %list(&partition.replicas),
+        to = %list(&planned.to.replicas),
+        reason = report::name_of(planned.reason),
+        "starting a partition move"
+    );
 }

@@ -107,7 +107,7 @@ impl<'a> Layout<'a> {
             let is_lost = facts.lost.contains(&id) || facts.written_off.contains(&id);
             let drain = broker.is_draining.then_some(MoveReason::Drain);
             let departure = is_lost.then_some(MoveReason::Rebuild).or(drain);
-            let disk = facts.disks.get(&id).map(|usage| self.add_disk(*usage));
+            let disk = facts.disks.get(&id).map(|usage| self.add_disk(id, *usage));
             self.hosts.push(Host {
                 id,
                 rack: broker
@@ -321,6 +321,7 @@ impl<'a> Layout<'a> {
                 .map(|(id, before)| (*id, (*before, after[id])))
                 .collect(),
             shortfalls: self.shortfalls.iter().map(shortfall).collect(),
+            relieving: BTreeSet::new(),
         }
     }
 }

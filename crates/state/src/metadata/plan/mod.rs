@@ -60,12 +60,17 @@ pub struct Facts {
     pub written_off: BTreeSet<BrokerId>,
     /// The brokers' disks. A missing one limits nothing.
     pub disks: BTreeMap<BrokerId, DiskUsage>,
+    /// The part of each broker's used bytes that its journal takes. It comes and goes with the load, so it
+    /// is no reason to relieve a disk.
+    pub journals: BTreeMap<BrokerId, u64>,
     /// The log size of each partition. A missing partition counts as empty.
     pub bytes: BTreeMap<RaftGroupId, u64>,
     /// The bytes that each new replica has received.
     pub copied: BTreeMap<(RaftGroupId, BrokerId), u64>,
     /// The new replicas that cannot be completed.
     pub blocked: BTreeSet<(RaftGroupId, BrokerId)>,
+    /// [`Proposal::relieving`] of the last plan. These brokers are relieved even below the high mark.
+    pub relieving: BTreeSet<BrokerId>,
     /// The time.
     pub now: Timestamp,
 }
@@ -90,6 +95,8 @@ pub struct Proposal {
     pub loads: BTreeMap<BrokerId, (Load, Load)>,
     /// The goals that the plan does not meet.
     pub shortfalls: Vec<Shortfall>,
+    /// The brokers whose relief needs more moves than may start now.
+    pub relieving: BTreeSet<BrokerId>,
 }
 
 /// A broker's load according to the replica assignments, as if all moves had finished.

@@ -1,5 +1,7 @@
 //! Limits how many moves run at once.
 
+use std::collections::BTreeSet;
+
 use super::Proposal;
 use super::layout::{Layout, Placement};
 use crate::metadata::MoveReason;
@@ -47,7 +49,7 @@ impl Layout<'_> {
             let hosts = self.machine.arriving(placement.partition).filter_map(|id| self.host(id));
             hosts.for_each(|host| received[host] += usize::from(placement.bytes >= LARGE_BYTES));
         }
-        let mut moves = Vec::new();
+        let (mut moves, mut relieving) = (Vec::new(), BTreeSet::new());
         for at in self.moved() {
             let (placement, planned) = (&self.placements[at], self.planned_move(at));
             let new =
@@ -62,13 +64,18 @@ impl Layout<'_> {
                 if planned.reason == MoveReason::Evenness {
                     break;
                 }
+                if planned.reason == MoveReason::Relief {
+                    let left =
+                        placement.before.iter().filter(|it| !placement.replicas.contains(it));
+                    relieving.extend(left.map(|host| self.hosts[*host].id));
+                }
                 continue;
             }
             moving += usize::from(needs_turn);
             new().for_each(|host| received[host] += usize::from(is_large));
             moves.push(planned);
         }
-        Proposal { moves, ..self.finish() }
+        Proposal { moves, relieving, ..self.finish() }
     }
 
     /// Whether a partition has a move that counts against the limits. One that is stuck without a majority

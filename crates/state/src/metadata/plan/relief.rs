@@ -1,16 +1,14 @@
 //! Takes replicas off the disks that are too full.
 
-use std::collections::BTreeSet;
-
 use super::layout::Layout;
 use super::{Mark, Obstacle};
 use crate::metadata::MoveReason;
 
 impl Layout<'_> {
     pub(super) fn relieve(&mut self) {
-        let continuing = self.recently_relieved();
         let is_due = |host: &usize| {
-            let mark = if continuing.contains(host) { Mark::Low } else { Mark::High };
+            let has_begun = self.facts.relieving.contains(&self.hosts[*host].id);
+            let mark = if has_begun { Mark::Low } else { Mark::High };
             self.hosts[*host].is_active && self.excess(*host, mark) > 0
         };
         let due = Vec::from_iter((0..self.hosts.len()).filter(is_due));
@@ -28,18 +26,6 @@ impl Layout<'_> {
                 self.fall_short(MoveReason::Relief, host, Obstacle::Room, (0, bytes));
             }
         }
-    }
-
-    /// The brokers whose relief has begun. It continues down to the low mark.
-    fn recently_relieved(&self) -> BTreeSet<usize> {
-        let mut hosts = BTreeSet::new();
-        for placement in &self.placements {
-            let record = placement.record.filter(|record| record.reason == MoveReason::Relief);
-            let before = record.filter(|it| it.is_recent(self.facts.now)).map(|it| &it.before);
-            let before = before.into_iter().flatten().filter_map(|id| self.host(*id));
-            hosts.extend(before.filter(|host| !placement.before.contains(host)));
-        }
-        hosts
     }
 
     fn excess(&self, host: usize, mark: Mark) -> u64 {

@@ -3,7 +3,7 @@
 //! A disk counts as holding the uncopied bytes of its incoming replicas. An outgoing replica counts
 //! until it is deleted, except when the planner decides how much more the disk should shed.
 
-use tidelog_types::{DiskUsage, ErrorCode, canary};
+use tidelog_types::{BrokerId, DiskUsage, ErrorCode, canary};
 
 use super::Facts;
 use super::layout::{Hosts, Layout};
@@ -11,6 +11,9 @@ use crate::metadata::{ClusterSetting, Machine, MoveReason, PartitionMove, Reject
 
 /// A replica also needs its size divided by this, for indexes and partly filled blocks.
 const OVERHEAD_SHARE: u64 = 32;
+
+/// A log also preallocates its own size again, up to this.
+const PREALLOCATED_MAX: u64 = 256 << 10;
 
 /// A level of disk usage. Each is a percentage, but keeps a multiple of the broker's reserve free.
 /// That decides on a small disk.
@@ -59,6 +62,7 @@ pub(super) struct Room {
     pub(super) usage: DiskUsage,
     incoming: u64,
     outgoing: u64,
+    journals: u64,
 }
 
 impl Room {
@@ -67,23 +71,24 @@ impl Room {
         self.usage.used().saturating_add(self.incoming)
     }
 
-    /// The usage after all moves.
+    /// The usage after all moves, once the journals are drained.
     pub(super) const fn eventual(&self) -> u64 {
-        self.peak().saturating_sub(self.outgoing)
+        self.peak().saturating_sub(self.outgoing).saturating_sub(self.journals)
     }
 }
 
-const fn with_overhead(bytes: u64) -> u64 {
-    bytes.saturating_add(bytes / OVERHEAD_SHARE)
+fn with_overhead(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / OVERHEAD_SHARE + bytes.min(PREALLOCATED_MAX))
 }
 
 impl Layout<'_> {
-    pub(super) fn add_disk(&mut self, usage: DiskUsage) -> usize {
+    pub(super) fn add_disk(&mut self, id: BrokerId, usage: DiskUsage) -> usize {
         let shared = self.disks.iter().position(|room| room.usage.is_shared_with(&usage));
         let disk = shared.unwrap_or_else(|| {
-            self.disks.push(Room { usage, incoming: 0, outgoing: 0 });
+            self.disks.push(Room { usage, incoming: 0, outgoing: 0, journals: 0 });
             self.disks.len() - 1
         });
+        self.disks[disk].journals += self.facts.journals.get(&id).copied().unwrap_or_default();
         let known = &mut self.disks[disk].usage;
         (known.free, known.reserve) =
             (known.free.min(usage.free), known.reserve.max(usage.reserve));

@@ -150,7 +150,13 @@ impl Layout<'_> {
             placement.record.filter(|it| !self.is_requested && it.is_recent(self.facts.now));
         let was_on =
             |host: usize| recent.map(|record| record.before.contains(&self.hosts[host].id));
-        self.keeps_racks(at, from, to)
+        // If a partition had to move back, the same move would fail or fill the same disk again.
+        let was_undone = recent.is_some_and(|record| {
+            matches!(record.reason, MoveReason::Revert | MoveReason::Relief)
+                && placement.partition.replicas.iter().all(|id| record.before.contains(id))
+        });
+        !was_undone
+            && self.keeps_racks(at, from, to)
             && self.lacks(at, to)
             && self.may_even(at)
             && was_on(from) != Some(false)
