@@ -2,7 +2,9 @@
 
 mod disks;
 mod story;
+mod upgrade;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -35,6 +37,20 @@ fn write(stage: &Stage, topic: &str, partitions: usize, mib: usize) {
 /// One field of each broker.
 fn of_brokers(stage: &Stage, field: &str) -> Vec<Value> {
     tidelog(stage, "cluster brokers").items().iter().map(|broker| broker[field].clone()).collect()
+}
+
+/// Each partition's assigned brokers, by topic.
+fn assignments(stage: &Stage) -> BTreeMap<String, Vec<Vec<u64>>> {
+    let of_topic = |topic: &Value| {
+        let partitions = topic["partitions"].as_array().unwrap().iter();
+        let replicas = partitions.map(|it| serde_json::from_value(it["replicas"].clone()).unwrap());
+        let sorted = replicas.map(|mut ids: Vec<u64>| {
+            ids.sort_unstable();
+            ids
+        });
+        (topic["name"].as_str().unwrap().to_owned(), sorted.collect())
+    };
+    tidelog(stage, "topic list").items().iter().map(of_topic).collect()
 }
 
 fn status(stage: &Stage) -> Value {

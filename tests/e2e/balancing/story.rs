@@ -1,12 +1,11 @@
 //! The life of a cluster that nobody looks after. After the set-up, the only command that changes
 //! anything is the request to shrink.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{fill, of_brokers, status, tidelog, write};
+use super::{assignments, fill, of_brokers, status, tidelog, write};
 use crate::small_disk::SmallDisk;
 use crate::stage::{Stage, WAIT_MAX, acks_go_on, until};
 
@@ -32,20 +31,6 @@ async fn start(stage: &mut Stage, ids: &[u32]) {
 fn health(stage: &Stage) -> Value {
     let report: Value = serde_json::from_str(&tidelog(stage, "cluster health").stdout).unwrap();
     report["item"].clone()
-}
-
-/// Each partition's assigned brokers, by topic.
-fn assignments(stage: &Stage) -> BTreeMap<String, Vec<Vec<u64>>> {
-    let of_topic = |topic: &Value| {
-        let partitions = topic["partitions"].as_array().unwrap().iter();
-        let replicas = partitions.map(|it| serde_json::from_value(it["replicas"].clone()).unwrap());
-        let sorted = replicas.map(|mut ids: Vec<u64>| {
-            ids.sort_unstable();
-            ids
-        });
-        (topic["name"].as_str().unwrap().to_owned(), sorted.collect())
-    };
-    tidelog(stage, "topic list").items().iter().map(of_topic).collect()
 }
 
 /// Waits until `holds`, with every partition online and no copy in progress. No disk may fill meanwhile.
