@@ -26,6 +26,9 @@ use crate::config::SnapshotData;
 use crate::environment::executor::{self, Executor};
 use crate::store::space_budget::{NoSpace, Reservation};
 
+/// The longest pause that a throttled caller is asked for.
+const PAUSE_MS_MAX: u64 = 30_000;
+
 /// The first batches of the requested offsets. There is at least one.
 pub(crate) struct Fetched {
     pub(crate) batches: Vec<SharedBatch>,
@@ -61,6 +64,8 @@ pub(super) async fn serve(
         .and_then(|term| peers.learner_throttle.take(log.group(), term, caller, bytes));
     let pause_ms =
         next_at.map_or(0, |at| at.saturating_duration_since(Instant::now()).as_millis() as u64);
+    // The caller sleeps through a change of the rate.
+    let pause_ms = pause_ms.min(PAUSE_MS_MAX);
 
     let entry = |batch: SharedBatch| v1::RaftEntry {
         append_time: batch.append_time().unwrap_or_default().0,

@@ -35,7 +35,7 @@ impl LearnerThrottle {
         Self { throttle: Mutex::new(Throttle::new(rate_max)), learning: Mutex::default() }
     }
 
-    /// Changes the limit. A request that is already waiting keeps its time.
+    /// Changes the limit, also for the requests that are waiting.
     pub(crate) fn set_rate(&self, rate_max: u64) {
         let mut throttle = self.throttle.locked();
         if throttle.as_ref().map_or(0, |throttle| throttle.rate.get()) != rate_max {
@@ -69,9 +69,12 @@ impl LearnerThrottle {
     }
 
     /// Waits until `at`, or until the node is no longer throttled. Cancel safe.
-    pub(crate) async fn wait(&self, group: RaftGroupId, term: Term, node: NodeId, at: Instant) {
+    pub(crate) async fn wait(&self, group: RaftGroupId, term: Term, node: NodeId, mut at: Instant) {
         while at > Instant::now() && self.is_learning(group, term, node) {
             sleep_until(at.min(Instant::now() + CHECK_INTERVAL)).await;
+            // Only a time from an earlier limit can be later than that of a new request.
+            let now = Instant::now();
+            at = at.min(self.throttle.locked().as_ref().map_or(now, |it| it.take(0, now)));
         }
     }
 
@@ -90,6 +93,21 @@ mod tests {
 
     fn node(id: u32) -> NodeId {
         NodeId::new(id, 1)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_higher_rate_ends_the_waits_of_the_lower_one() {
+        let group = RaftGroupId::new(TopicId(300), PartitionId(0));
+        for (rate, seconds) in [(10, 100), (1_000, 1), (0, 1)] {
+            let (throttle, start) = (LearnerThrottle::new(10), Instant::now());
+            throttle.set_learners(group, Term(1), BTreeSet::from([node(4)]));
+            let at = throttle.take(group, Term(1), node(4), 1_000).unwrap();
+            tokio::join!(throttle.wait(group, Term(1), node(4), at), async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                throttle.set_rate(rate);
+            });
+            assert_eq!(start.elapsed().as_secs(), seconds);
+        }
     }
 
     #[tokio::test(start_paused = true)]
