@@ -4,7 +4,7 @@ use tidelog_proto::v1::{
     self, AlterClusterSettingsRequest, AlterClusterSettingsResponse, ConfigValue,
     DescribeClusterSettingsRequest, DescribeClusterSettingsResponse, Error,
 };
-use tidelog_state::metadata::{ClusterSetting, Command, Machine};
+use tidelog_state::metadata::{BalancerMode, ClusterSetting, Command, Machine};
 use tidelog_types::ErrorCode;
 use tracing::info;
 
@@ -72,13 +72,19 @@ fn parse_change(change: &ConfigValue) -> Result<(ClusterSetting, Option<u64>), S
         let names = ClusterSetting::ALL.map(ClusterSetting::name).join(", ");
         return Err(format!("{name:.100} is not a cluster setting: use {names}"));
     };
-    let Some(text) = value else { return Ok((setting, None)) };
+    // Without a stored mode, the balancer is off, as in a cluster that was just upgraded.
+    let default = (setting == ClusterSetting::Mode).then_some(BalancerMode::On as u64);
+    let Some(text) = value else { return Ok((setting, default)) };
     let value = parse(setting, text).filter(|value| setting.range().contains(value));
     value.map(|value| (setting, Some(value))).ok_or_else(|| {
         let (least, most) = setting.range().into_inner();
         let expected = match setting {
             ClusterSetting::Mode => "on, paused or off".to_owned(),
-            _ => format!("{} to {}", show(setting, least), show(setting, most)),
+            ClusterSetting::StableFor | ClusterSetting::RebuildAfter => {
+                format!("{} to {}, with a unit", show(setting, least), show(setting, most))
+            }
+            ClusterSetting::MoveRateMax => format!("0B to {}, without /s", show(setting, most)),
+            _ => format!("{least} to {most}, without %"),
         };
         format!("{name} = {text:.100} is not allowed: expected {expected}")
     })
@@ -117,6 +123,12 @@ mod tests {
                 assert_eq!(parse(setting, &show(setting, value)), Some(value), "{setting:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_reset_of_the_mode_turns_the_balancer_on() {
+        let reset = ConfigValue { name: "balancer.mode".to_owned(), value: None };
+        assert_eq!(parse_change(&reset), Ok((ClusterSetting::Mode, Some(BalancerMode::On as u64))));
     }
 
     #[test]
