@@ -143,6 +143,18 @@ async fn a_partition_at_its_size_limit_refuses_records_and_deletes_none() {
     until("other topics take records", async || produce("small").code == 0).await;
     tidelog(&stage, "topic trim logs --before end").succeeded();
     until("the trim has made room", async || produce("logs").code == 0).await;
+    assert!(has_warning(&stage, "(partition.max.bytes)"));
+
+    // The default segment is larger than the limit.
+    tidelog(&stage, "queue create jobs").succeeded();
+    tidelog(&stage, "topic config jobs --set partition.max.bytes=-1").succeeded();
+    write(&stage, "jobs", 1, 3);
+    tidelog(&stage, "topic config jobs --delete partition.max.bytes").succeeded();
+    let send = || run(&["queue", "send", "jobs", "x", "-b", &list]);
+    until("the queue is full", async || send().stderr.contains("reached partition.max.bytes"))
+        .await;
+    tidelog(&stage, "queue purge jobs").succeeded();
+    until("the purge has made room", async || send().code == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -75,4 +75,5 @@ limits! {
     Logins "logins": "password logins", "look for wrong passwords in the audit topic, or use tokens";
     AuditQueue "audit_queue": "unwritten audit events", "check that the audit topic has a leader";
     Console "console": "logins, searches or live tails in the console", "use another broker's console";
+    PartitionSize "partition_size": "bytes in one partition (partition.max.bytes)", "the broker's log names the partition: trim it, or raise the topic's limit";
 }

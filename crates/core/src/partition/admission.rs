@@ -92,7 +92,7 @@ impl Reserved {
             Writer::Producer { .. } if topic_rules.is_versioned => return Err(versioned(&replica)),
             Writer::Producer { is_broker, is_transactional } => (None, is_broker, is_transactional),
         };
-        check_size(&replica, topic_rules.log_bytes_max)?;
+        check_size(core, &replica, topic_rules.log_bytes_max)?;
         if is_transactional && !topic_rules.is_durable {
             let message = format!(
                 "topic {} has durability=replicated, but transactions need fsync",
@@ -229,16 +229,26 @@ fn check_mode(replica: &Replica, revision: u64) -> Result<(), Error> {
 }
 
 /// Producers treat a partition at its limit like a full disk, so a retry keeps their sequence.
-fn check_size(replica: &Replica, bytes_max: Option<u64>) -> Result<(), Error> {
-    let Some(bytes_max) = bytes_max.filter(|max| replica.log_bytes() >= *max) else {
+fn check_size(core: &Core, replica: &Replica, bytes_max: Option<u64>) -> Result<(), Error> {
+    // A trim leaves the last segment until a write replaces it, so that segment must not count.
+    let is_reached = |max: &u64| replica.open().is_some_and(|it| it.retained_bytes() >= *max);
+    let Some(bytes_max) = bytes_max.filter(is_reached) else {
         return Ok(());
     };
     let message = format!(
-        "{}/{} has reached partition.max.bytes = {bytes_max}: writes are rejected until retention or \
+        "{}/{} {SIZE_LIMIT_REACHED} = {bytes_max}: writes are rejected until retention or \
          a trim frees space, or the limit is raised",
         replica.topic, replica.group.partition
     );
+    core.limits.report(Limit::PartitionSize, Some(&message));
     Err(Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER))
+}
+
+const SIZE_LIMIT_REACHED: &str = "has reached partition.max.bytes";
+
+/// Whether a partition is at its size limit, which can last, as opposed to a full disk.
+pub(crate) fn is_at_size_limit(error: &Error) -> bool {
+    error.error_code() == Ok(ErrorCode::StorageFull) && error.message.contains(SIZE_LIMIT_REACHED)
 }
 
 fn versioned(replica: &Replica) -> Error {

@@ -40,7 +40,7 @@ mod rejection;
 mod serving;
 mod write;
 
-pub(crate) use self::admission::{Reserved, Writer};
+pub(crate) use self::admission::{Reserved, Writer, is_at_size_limit};
 pub use self::append::Ack;
 pub(crate) use self::append::{QueuedBatch, append, append_marker};
 pub(crate) use self::decode::{decode, record_bytes, record_to_proto};

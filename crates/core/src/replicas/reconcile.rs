@@ -185,7 +185,7 @@ fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionCo
             || machine.refuse_restoring(group.topic).is_err();
     let retains = !is_frozen && !machine.follows_log_start(group.topic);
     Some(PartitionConfig {
-        segment_bytes: config.segment_bytes,
+        segment_bytes: config.segment_bytes.min(machine.segment_bytes_max(group.topic)),
         retention: config.retention.filter(|_| retains),
         retention_bytes: config.retention_bytes.filter(|_| retains),
         segment_age: config.segment_age,

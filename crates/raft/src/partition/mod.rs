@@ -262,6 +262,15 @@ impl Partition {
         self.replica.log.bytes()
     }
 
+    /// Like [`Self::log_bytes`], without the segments that have no record at or above the log start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn retained_bytes(&self) -> u64 {
+        self.replica
+            .log
+            .bytes_of(self.watermarks().progress.log_start..tidelog_types::Offset(u64::MAX))
+    }
+
     /// Applies a change of the topic's configuration.
     pub fn set_config(&self, config: PartitionConfig) {
         self.replica.log.set_segment_bytes(config.segment_bytes);

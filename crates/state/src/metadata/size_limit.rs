@@ -16,4 +16,12 @@ impl Machine {
         // -1 means no limit.
         own.or_else(|| self.configs.further_text(PARTITION_MAX_BYTES))?.parse().ok()
     }
+
+    /// The largest segment that the size limit allows. Retention and trims free whole segments, so a
+    /// partition needs several within its limit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn segment_bytes_max(&self, topic: TopicId) -> u64 {
+        self.partition_bytes_max(topic).map_or(u64::MAX, |max| (max / 4).max(64 << 10))
+    }
 }

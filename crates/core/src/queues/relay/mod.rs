@@ -151,7 +151,10 @@ impl Target {
     /// While the queue exists, a leader that does not know its topic has outdated metadata.
     fn is_transient(&self, error: &Error) -> bool {
         let is_outdated = error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition);
-        (error.retriable || is_outdated) && self.exists()
+        // The sender would give up before the retries end, and never learn the cause.
+        (error.retriable || is_outdated)
+            && self.exists()
+            && !crate::partition::is_at_size_limit(error)
     }
 
     fn leader(&self) -> Option<BrokerId> {

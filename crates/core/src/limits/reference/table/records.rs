@@ -16,6 +16,12 @@ pub(super) fn rows() -> Vec<Row> {
         )
         .reported(Limit::PartitionRate),
         row(
+            "size of a partition, if its topic has `partition.max.bytes`",
+            "none".to_owned(),
+            "`STORAGE_FULL`",
+        )
+        .reported(Limit::PartitionSize),
+        row(
             "entries that wait for a slow disk",
             size(tidelog_log::cache::UNFLUSHED_BYTES_MAX as usize),
             "`RESOURCE_EXHAUSTED` with a retry delay",
