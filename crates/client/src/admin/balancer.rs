@@ -114,8 +114,8 @@ impl Admin {
         Ok(BalancerStatus { mode: response.mode, copies, warnings: response.warnings })
     }
 
-    /// Reverts the moves that only relieve disks, spread racks or even out the load, and returns their
-    /// number. The balancer may start them again, unless `balancer.mode` is `paused`.
+    /// Reverts the moves that only relieve disks, spread racks or even out the load, and those of a
+    /// cancelled drain. Returns their number. The balancer may start them again, unless `balancer.mode` is `paused`.
     ///
     /// # Errors
     /// If the upgrade is not finalized, or no broker can serve the request.

@@ -105,6 +105,9 @@ fn a_blocked_move_is_reverted_or_redirected_unless_it_is_manual() {
     world.apply(&Command::DrainBroker { broker: BrokerId(1), draining: true }).unwrap();
     world.review();
     assert_eq!(reverts(&world.machine), []);
+    let mut cancelled = world.clone();
+    cancelled.apply(&Command::DrainBroker { broker: BrokerId(1), draining: false }).unwrap();
+    assert_eq!(reverts(&cancelled.machine).len(), 4);
     let moves = next_moves(&world.machine, &blocked(&world), ALL_GOALS).moves;
     assert!(
         !moves.is_empty() && moves.iter().all(|it| it.to.replicas.contains(&BrokerId(5))),
@@ -170,6 +173,11 @@ fn a_loss_that_the_other_disks_could_not_absorb_is_foreseen() {
     assert_eq!(worst_loss(&world.machine, &world.facts()), None);
     world.bytes.values_mut().for_each(|bytes| *bytes = 250 * GIB);
     assert_eq!(worst_loss(&world.machine, &world.facts()), Some((BrokerId(4), 300 * GIB)));
+
+    // Most of the room is on two brokers, which have most of the partitions already.
+    world.sizes.insert(BrokerId(1), 9_000 * GIB);
+    world.sizes.insert(BrokerId(2), 9_000 * GIB);
+    assert!(worst_loss(&world.machine, &world.facts()).is_some());
 }
 
 #[test]

@@ -15,6 +15,8 @@ use crate::terminal::{Failure, Globals, Interrupt, Page, parse_duration, plural}
 
 /// How often to poll the drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How many of the balancer's warnings a timeout repeats.
+const CAUSES_MAX: usize = 3;
 const KIND: &str = "cluster.drain";
 
 /// Arguments of `cluster drain`.
@@ -53,7 +55,18 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
         let response = DrainStatus { broker: id, draining: false, replicas, drained: false };
         let hosted = plural(replicas.into(), "partition");
         let sentence = format!("cancelled the drain of broker {id}, which still hosts {hosted}");
-        globals.output().item(KIND, &response, |_| Page::new().sentence(sentence))?;
+        let mut page = Page::new().sentence(sentence);
+        // The drain is cancelled, whether or not this call succeeds.
+        let brokers = admin.cluster().await.map(|cluster| cluster.brokers).unwrap_or_default();
+        let held = brokers.iter().find(|known| known.id == broker).map_or(0, |it| it.replicas);
+        if held > replicas {
+            let moving = plural((held - replicas).into(), "more partition");
+            page = page.sentence(format!(
+                "it has the data of {moving}, whose moves continue; to revert them: tidelog cluster \
+                 rebalance --cancel"
+            ));
+        }
+        globals.output().item(KIND, &response, |_| page)?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut replicas = admin.drain_broker(broker).await?;
@@ -111,7 +124,13 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
         }
         let rest = format!("{} left on broker {id}", plural(left.into(), "partition"));
         if deadline.is_some_and(|deadline| Instant::now() + POLL_INTERVAL >= deadline) {
-            return Err(with_resume_hint(Failure::new(format!("timed out with {rest}")), id));
+            let warnings = admin.balancer_status().await.map(|status| status.warnings);
+            let causes = warnings.unwrap_or_default().into_iter().take(CAUSES_MAX);
+            let causes = String::from_iter(causes.map(|cause| format!("; {cause}")));
+            return Err(with_resume_hint(
+                Failure::new(format!("timed out with {rest}{causes}")),
+                id,
+            ));
         }
         if interrupt.race(sleep(POLL_INTERVAL)).await.is_none() {
             return Err(with_resume_hint(Failure::new(format!("interrupted with {rest}")), id));

@@ -117,7 +117,7 @@ impl Outage {
             }
             None if after_ms == Some(0) => format!(
                 "{what} would be rebuilt on {onto}, but automatic rebuilds are off: set \
-                 `replicas.rebuild_after`, or run tidelog cluster drain {}",
+                 `replicas.rebuild_after` and resume a paused balancer, or run tidelog cluster drain {}",
                 self.broker
             ),
             None if after_ms.is_some() => format!(
@@ -172,7 +172,8 @@ mod tests {
             &Outage { rebuild_in_ms: None, ..outage.clone() },
             Some(0),
             "broker 2 has been down for at least 2m 10s; 3 replicas would be rebuilt on brokers 4 \
-             and 5, but automatic rebuilds are off: set `replicas.rebuild_after`, or run tidelog \
+             and 5, but automatic rebuilds are off: set `replicas.rebuild_after` and resume a paused \
+             balancer, or run tidelog \
              cluster drain 2",
         );
         check(

@@ -28,7 +28,7 @@ pub(crate) struct RebalanceArgs {
     /// Turn the balancer on
     #[arg(long)]
     resume: bool,
-    /// Pause the balancer, and revert its moves except for rebuilds and drains
+    /// Pause the balancer, and revert its moves except for rebuilds and running drains
     #[arg(long)]
     cancel: bool,
 }

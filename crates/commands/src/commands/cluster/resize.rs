@@ -43,7 +43,7 @@ pub(crate) struct ResizeArgs {
     /// Give up after this long; the default is no limit
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
-    /// Show what would change, without changing or waiting for anything
+    /// Show what would change, without changing anything, waiting or checking disk space
     #[arg(long)]
     dry_run: bool,
 }

@@ -97,6 +97,8 @@ fn describe(id: BrokerId, usable: u64, mut topics: Vec<(String, Increase)>) -> O
         minutes @ ..120 => plural(minutes, "minute"),
         minutes => plural(minutes / 60, "hour"),
     };
+    let fastest = topics[0].1.0;
+    topics.retain(|(_, (rate, _))| *rate >= fastest / 100.0);
     let name =
         |(name, (rate, _)): &(String, Increase)| format!("{name} ({}/s)", ByteSize(*rate as u64));
     let names = Vec::from_iter(topics.iter().take(TOPICS_MAX).map(name)).join(", ");

@@ -136,10 +136,13 @@ impl Layout<'_> {
     }
 }
 
-/// The moves that cancel those in progress, other than the manual and the necessary ones.
+/// The moves that cancel those in progress, other than the manual and the necessary ones. The moves of a
+/// drain are necessary until the drain is cancelled.
 #[must_use]
 pub fn reverts(machine: &Machine) -> Vec<PlannedMove> {
-    let is_optional = |reason: MoveReason| reason != MoveReason::Manual && !reason.is_necessary();
+    let is_optional = |reason: MoveReason| {
+        reason == MoveReason::Drain || reason != MoveReason::Manual && !reason.is_necessary()
+    };
     let optional = machine
         .live_partitions()
         .filter(|(group, _)| machine.move_reason(*group).is_some_and(is_optional));

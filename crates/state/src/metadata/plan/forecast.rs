@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_types::BrokerId;
 
 use super::layout::Layout;
-use super::{Facts, Machine, Mark, plan_evacuation};
+use super::{Facts, Machine, Mark, Obstacle, plan_evacuation};
 
 /// A prediction of where one broker's replicas would go if they were moved to other brokers.
 ///
@@ -64,21 +64,25 @@ pub fn forecast(machine: &Machine, facts: &Facts) -> BTreeMap<BrokerId, RebuildF
         }
         for id in partition.brokers().difference(&partition.replicas.iter().copied().collect()) {
             if let Some(forecast) = all.get_mut(id) {
-                forecast.moving += 1;
+                forecast.moving += u32::from(can_move);
+                forecast.replicas += u32::from(!can_move);
+                forecast.without_quorum += u32::from(!can_move);
             }
         }
     }
     all
 }
 
-/// The broker whose loss would leave the most bytes without room, and those bytes. It is an estimate from
-/// the sums of bytes and of room.
+/// How many brokers' losses are planned in full, if the sums of bytes and of room show no problem.
+const LOSSES_PLANNED_MAX: usize = 3;
+
+/// A broker whose loss would leave replicas without room, and about how many bytes are missing.
 #[must_use]
 pub fn worst_loss(machine: &Machine, facts: &Facts) -> Option<(BrokerId, u64)> {
     let layout = Layout::new(machine, facts);
     let active = || (0..layout.hosts.len()).filter(|host| layout.hosts[*host].is_active);
     let brokers = active().count();
-    let missing = |lost: usize| {
+    let excess = |lost: usize| {
         let placements = layout.hosts[lost].replicas.iter().map(|at| &layout.placements[*at]);
         // A partition with one replica is gone, and one that is on every broker has nowhere to go.
         let rebuilt = placements.filter(|it| (2..brokers).contains(&it.replicas.len()));
@@ -89,8 +93,22 @@ pub fn worst_loss(machine: &Machine, facts: &Facts) -> Option<(BrokerId, u64)> {
             let free = Mark::Restore.on(&room.usage, machine).saturating_sub(room.eventual());
             rooms.insert(layout.hosts[host].disk, free);
         }
-        Some((needed.saturating_sub(rooms.into_values().sum()), layout.hosts[lost].id))
+        let excess = i128::from(needed) - i128::from(rooms.values().sum::<u64>());
+        rooms.values().any(|free| *free < needed).then_some((excess, layout.hosts[lost].id))
     };
-    let (bytes, broker) = active().filter_map(missing).max()?;
-    (bytes > 0).then_some((broker, bytes))
+    let mut losses = Vec::from_iter(active().filter_map(excess));
+    losses.sort_unstable();
+    losses.into_iter().rev().take(LOSSES_PLANNED_MAX).find_map(|(excess, broker)| {
+        let missing = u64::try_from(excess).ok().filter(|bytes| *bytes > 0);
+        Some((broker, missing.or_else(|| without_room(machine, facts, broker))?))
+    })
+}
+
+/// The room may be on brokers that have the partitions already, or in pieces that are too small.
+fn without_room(machine: &Machine, facts: &Facts, broker: BrokerId) -> Option<u64> {
+    let mut facts = facts.clone();
+    facts.live.remove(&broker);
+    facts.lost.insert(broker);
+    let mut shortfalls = plan_evacuation(machine, &facts).shortfalls.into_iter();
+    shortfalls.find(|it| (it.broker, it.obstacle) == (broker, Obstacle::Room)).map(|it| it.bytes)
 }
