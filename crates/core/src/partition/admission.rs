@@ -231,7 +231,7 @@ fn check_mode(replica: &Replica, revision: u64) -> Result<(), Error> {
 /// Producers treat a partition at its limit like a full disk, so a retry keeps their sequence.
 fn check_size(core: &Core, replica: &Replica, bytes_max: Option<u64>) -> Result<(), Error> {
     // A trim leaves the last segment until a write replaces it, so that segment must not count.
-    let is_reached = |max: &u64| replica.open().is_some_and(|it| it.retained_bytes() >= *max);
+    let is_reached = |max: &u64| replica.partition().is_some_and(|it| it.retained_bytes() >= *max);
     let Some(bytes_max) = bytes_max.filter(is_reached) else {
         return Ok(());
     };

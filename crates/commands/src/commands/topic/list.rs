@@ -14,9 +14,10 @@ use tokio::time::timeout;
 
 use super::args::ListArgs;
 use super::load::describe_all;
+use super::selector::Selector;
 use super::view::TopicView;
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, or_dash};
+use crate::terminal::{Column, Failure, Globals, or_dash, warn};
 
 /// How long a broker may take to report its replicas. A hung broker must not block the list.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,6 +56,13 @@ struct Row {
 pub(super) async fn run(globals: &Globals, args: &ListArgs) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let mut topics = describe_all(&client).await?;
+    for selector in &args.topics {
+        if let Selector::Name(name) = selector
+            && !topics.iter().any(|topic| selector.selects(&topic.name))
+        {
+            warn(globals.color(), &format!("topic {name} does not exist"));
+        }
+    }
     if !args.topics.is_empty() {
         topics.retain(|topic| args.topics.iter().any(|selector| selector.selects(&topic.name)));
     }
