@@ -72,7 +72,8 @@ impl Moves {
                 let at = *id as usize - 1;
                 incoming[at] += size;
                 let capacity = stage.disks[at].capacity().max(estate.disks[at]);
-                let free = capacity.saturating_sub(stage.disks[at].used());
+                let free =
+                    capacity.saturating_sub(stage.disks[at].used() - journal_bytes(&images[at]));
                 if free < incoming[at] + RESERVE {
                     return Err(format!(
                         "{started:?} at {:?}: broker {id} receives {} bytes, and has {free} free",
@@ -112,13 +113,18 @@ impl Move {
     }
 }
 
+/// The journal can double between the controller's survey and its plan, and is deleted on a low disk.
+fn journal_bytes(image: &Image) -> u64 {
+    bytes_of_files(image, Path::new(DATA_DIR), ".journal")
+}
+
 fn log_bytes(image: &Image, folder: &str) -> u64 {
-    let folder = Path::new(DATA_DIR).join(folder);
-    let segments = image.names(&folder).filter(|file| file.ends_with(".log"));
-    segments
-        .filter_map(|file| image.bytes(&folder.join(file)))
-        .map(|bytes| bytes.len() as u64)
-        .sum()
+    bytes_of_files(image, &Path::new(DATA_DIR).join(folder), ".log")
+}
+
+fn bytes_of_files(image: &Image, folder: &Path, extension: &str) -> u64 {
+    let files = image.names(folder).filter(|file| file.ends_with(extension));
+    files.filter_map(|file| image.bytes(&folder.join(file))).map(|bytes| bytes.len() as u64).sum()
 }
 
 #[cfg(test)]
