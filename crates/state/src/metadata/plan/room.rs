@@ -119,8 +119,11 @@ impl Layout<'_> {
             _ => mark.on(&room.usage, self.machine),
         };
         let has_room = room.peak().saturating_add(with_overhead(placement.bytes)) <= limit;
-        // The reserve is kept for the coordinators, which are small.
-        self.hosts[to].takes && (has_room || placement.group.topic.is_internal())
+        // The reserve is kept for the coordinators, which are small. An optional move must not use it, or
+        // the disk would be relieved of the same replica.
+        let is_owed =
+            placement.group.topic.is_internal() && matches!(mark, Mark::Restore | Mark::Reserve);
+        self.hosts[to].takes && (has_room || is_owed)
     }
 
     pub(super) fn charge_move_in_progress(&mut self, at: usize) {
