@@ -12,6 +12,7 @@
 //! | `capacity` | finds the brokers with room for replicas |
 //! | `connectivity`, `down_brokers` | track the brokers that are down |
 
+pub(crate) mod balancer_report;
 pub(crate) mod capacity;
 pub(crate) mod connections;
 pub(crate) mod connectivity;
@@ -50,7 +51,6 @@ use self::hosted::{Hosted, Replica, ReplicaState};
 use self::producer_ids::ProducerIds;
 pub(crate) use self::propose::{rejected, unexpected};
 use self::view::View;
-use crate::controller::balancer::Report;
 use crate::endpoint::{Endpoint, ListenerId};
 use crate::identity::{FIRST_INCARNATION, Identity};
 use crate::{Core, LimitLog};
@@ -87,7 +87,7 @@ pub(crate) struct Cluster {
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
     pub(crate) down_brokers: Opaque<watch::Sender<Option<DownBrokers>>>,
     /// The result of the balancer's last review. `None` unless this broker is the controller.
-    pub(crate) balancer: Opaque<watch::Sender<Option<Arc<Report>>>>,
+    pub(crate) balancer: Opaque<watch::Sender<Option<Arc<balancer_report::Report>>>>,
     /// For each copy that this broker has led: the offset below which its source has confirmed a policy.
     pub(crate) cleanable:
         std::sync::Mutex<BTreeMap<RaftGroupId, (Offset, Option<CompactionPolicy>)>>,

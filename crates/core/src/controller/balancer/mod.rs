@@ -31,8 +31,9 @@ use tracing::{info, warn};
 use self::growth::Growth;
 pub(crate) use self::policy::Policy;
 use self::progress::Progress;
-pub(crate) use self::report::{Report, describe_shortfall, mode_warning};
+pub(crate) use self::report::{describe_shortfall, mode_warning};
 use crate::Core;
+use crate::cluster::balancer_report::Report;
 use crate::cluster::{Cluster, unexpected};
 use crate::request::task_failed;
 

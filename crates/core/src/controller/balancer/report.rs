@@ -10,6 +10,7 @@ use tidelog_state::metadata::{BalancerMode, ClusterSetting, Machine, MoveReason}
 use tidelog_types::{BrokerId, FeatureLevel, RaftGroupId, plural};
 
 use super::progress::{Hindrance, Progress};
+use crate::cluster::balancer_report::Report;
 use crate::limits::ADMIN_PARTITIONS_MAX;
 use crate::request::topic_name;
 
@@ -18,17 +19,6 @@ const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 /// The most warnings of one kind.
 pub(super) const WARNINGS_MAX: usize = 10;
-
-/// The result of a review.
-#[derive(Debug, Default)]
-pub(crate) struct Report {
-    pub(crate) copies: Vec<ReplicaCopy>,
-    pub(crate) warnings: Vec<String>,
-    pub(crate) stuck_moves: usize,
-    pub(crate) unmet_goals: usize,
-    /// The size of each partition.
-    pub(crate) bytes: BTreeMap<RaftGroupId, u64>,
-}
 
 impl Report {
     /// `loss` is the broker whose replicas the others have the least room for, and the missing bytes.
