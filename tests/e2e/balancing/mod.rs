@@ -154,7 +154,8 @@ async fn a_partition_at_its_size_limit_refuses_records_and_deletes_none() {
     until("the queue is full", async || send().stderr.contains("reached partition.max.bytes"))
         .await;
     tidelog(&stage, "queue purge jobs").succeeded();
-    until("the purge has made room", async || send().code == 0).await;
+    tidelog(&stage, "topic trim jobs --before end").succeeded();
+    until("the trim has made room in the queue", async || send().code == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

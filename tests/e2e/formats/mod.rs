@@ -240,7 +240,12 @@ fn formats() -> String {
 
 /// Adds and removes a broker, so that the metadata holds the time of a removal.
 async fn remove_a_broker(stage: &mut Stage) {
-    let (id, first) = (stage.join().await, stage.cluster.broker(1).ports().client_address());
+    let first = stage.cluster.broker(1).ports().client_address();
+    // The first audit event creates the audit topic, which must not get a replica on the new broker.
+    run(&["cluster", "drain", "1", "--cancel", "-b", &first]).succeeded();
+    let has_audit_topic = async || run(&["topic", "describe", "__audit", "-b", &first]).code == 0;
+    crate::stage::until("the audit topic exists", has_audit_topic).await;
+    let id = stage.join().await;
     run(&["cluster", "drain", &id.to_string(), "-b", &first]).succeeded();
     stage.cluster.broker_mut(id).kill().unwrap();
     run(&["cluster", "remove", &id.to_string(), "--yes", "-b", &first]).succeeded();
