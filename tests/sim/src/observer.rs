@@ -84,6 +84,10 @@ impl Observer {
     pub(crate) fn wipes(&mut self, broker: u32) {
         self.look_at_votes();
         let votes = std::mem::take(&mut self.votes[broker as usize - 1]);
+        // A broker that has not joined yet has nothing to forget.
+        if votes.is_empty() && identity(&self.disks[broker as usize - 1]).is_empty() {
+            return;
+        }
         self.wiped = Some((broker, votes));
         self.history.lock().torn_tail_waits.wiped = Some(BrokerId(broker));
     }
