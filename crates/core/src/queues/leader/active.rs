@@ -40,6 +40,10 @@ pub(super) struct ActiveQueue {
     pub(super) is_inspected: bool,
     /// The workers that wait for records, in order of arrival.
     pub(super) waiters: VecDeque<Waiter>,
+    /// The workers that have arrived since the last round.
+    pub(super) newcomers: Vec<Waiter>,
+    /// Whether the last round had no record for a worker that could have taken one.
+    pub(super) is_drained: bool,
     pub(super) consumers: Consumers,
     pub(super) dying: Dying,
     pub(super) reported: Reported,
@@ -90,6 +94,8 @@ impl ActiveQueue {
             is_standby: false,
             is_inspected: false,
             waiters: VecDeque::new(),
+            newcomers: Vec::new(),
+            is_drained: false,
             dying: Dying::default(),
             entries_max: 0,
             resume_at: None,

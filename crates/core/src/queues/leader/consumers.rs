@@ -3,6 +3,7 @@
 //! This state is only in the leader's memory. Consumers attach again every few seconds, so a new
 //! leader knows all of them after one timeout.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ const RETURN_TIME: Duration = limits::HELD_RENEWAL.saturating_add(Duration::from
 pub(super) struct Consumers {
     /// In the order in which they attached.
     attached: Vec<Attached>,
+    /// When each of them is removed, unless it attaches again.
+    deadlines: BTreeMap<u64, Instant>,
     /// From when on `attached` is complete.
     complete_at: Instant,
     /// Until when the consumers of the previous leader are expected to return.
@@ -42,7 +45,6 @@ pub(super) struct Consumers {
 struct Attached {
     id: u64,
     is_exclusive: bool,
-    until: Instant,
 }
 
 impl Consumers {
@@ -51,6 +53,7 @@ impl Consumers {
         let complete_at = if is_new_queue { now } else { now + limits::HELD_LEASE };
         Self {
             attached: Vec::new(),
+            deadlines: BTreeMap::new(),
             complete_at,
             returning_until: (!is_new_queue).then(|| now + RETURN_TIME),
             used_at: now,
@@ -79,39 +82,46 @@ impl Consumers {
         self.deleting_until.is_some_and(|time| Instant::now() < time)
     }
 
+    /// Extends the time of a consumer. Returns whether it is attached.
+    pub(super) fn renew(&mut self, id: u64) -> bool {
+        let until = Instant::now() + limits::HELD_LEASE;
+        self.deadlines.get_mut(&id).map(|deadline| *deadline = until).is_some()
+    }
+
     pub(super) fn attach(
         &mut self,
         id: u64,
         is_exclusive: bool,
         queue: &Queue,
     ) -> Result<(), Error> {
-        let until = Instant::now() + limits::HELD_LEASE;
-        if let Some(known) = self.attached.iter_mut().find(|known| known.id == id) {
-            known.until = until;
+        if self.renew(id) {
+            return Ok(());
         } else if self.attached.first().is_some_and(|first| first.is_exclusive || is_exclusive) {
             let message =
                 format!("queue {} is in exclusive use, or has other consumers", queue.name);
             return Err(Error::new(ErrorCode::QueueLocked, message));
-        } else {
-            // Only returning consumers are sorted, so that a slow clock cannot displace the active one.
-            let index = match self.returning_until {
-                Some(_) => self.attached.partition_point(|known| known.id < id),
-                None => self.attached.len(),
-            };
-            self.attached.insert(index, Attached { id, is_exclusive, until });
         }
+        // Only returning consumers are sorted, so that a slow clock cannot displace the active one.
+        let index = match self.returning_until {
+            Some(_) => self.attached.partition_point(|known| known.id < id),
+            None => self.attached.len(),
+        };
+        self.attached.insert(index, Attached { id, is_exclusive });
+        self.deadlines.insert(id, Instant::now() + limits::HELD_LEASE);
         Ok(())
     }
 
     pub(super) fn detach(&mut self, id: u64) {
-        self.remove(|consumer| consumer.id == id);
+        self.deadlines.remove(&id);
+        self.remove_departed();
     }
 
     /// Removes the consumers whose broker has stopped vouching for them.
     pub(super) fn expire(&mut self) {
         let now = Instant::now();
         self.returning_until.take_if(|time| *time <= now);
-        self.remove(|consumer| consumer.until <= now);
+        self.deadlines.retain(|_, deadline| now < *deadline);
+        self.remove_departed();
     }
 
     /// Whether a worker may lease. `id` is 0 for a worker that is not attached.
@@ -126,12 +136,7 @@ impl Consumers {
     }
 
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.attached
-            .iter()
-            .map(|consumer| consumer.until)
-            .chain(self.check_at)
-            .chain(self.returning_until)
-            .min()
+        self.deadlines.values().copied().chain(self.check_at).chain(self.returning_until).min()
     }
 
     /// Deletes an auto-delete queue that has lost its last consumer, or a queue that has been unused
@@ -166,9 +171,9 @@ impl Consumers {
         self.check_at = None;
     }
 
-    fn remove(&mut self, is_gone: impl Fn(&Attached) -> bool) {
-        if self.attached.iter().any(&is_gone) {
-            self.attached.retain(|consumer| !is_gone(consumer));
+    fn remove_departed(&mut self) {
+        if self.attached.len() > self.deadlines.len() {
+            self.attached.retain(|consumer| self.deadlines.contains_key(&consumer.id));
             self.touch();
             self.declared_at = None;
         }

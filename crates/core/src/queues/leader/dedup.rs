@@ -37,7 +37,7 @@ pub(super) async fn append(
 ) -> Result<DispatchResponse, Error> {
     let records = records.into_iter().map(Record::decode).collect::<Result<Vec<_>, _>>();
     let records = records.map_err(|err| invalid(err.to_string()))?;
-    let Context { core, cluster, partition } = &cx;
+    let Context { core, cluster, partition, .. } = &cx;
     let request = Unique { cx: cx.clone(), queue, records };
     let results = gate::submit(core, cluster, partition.group(), request).await?;
     Ok(DispatchResponse { results, ..DispatchResponse::default() })

@@ -100,23 +100,33 @@ async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error>
         metadata.mark_unchanged();
         let seen = watermarks.borrow_and_update().readable;
         dispatcher.run_round(first.take(), jobs).await?;
-        let wake_at = dispatcher.queues.values().filter_map(|it| it.wake_at(&dispatcher.cx)).min();
+        let mut wake_at =
+            dispatcher.queues.values().filter_map(|it| it.wake_at(&dispatcher.cx)).min();
         let log_start = dispatcher.cx.partition.watermarks().progress.log_start;
         let has_news = |now: &tidelog_raft::Watermarks| {
             now.readable != seen || now.progress.log_start > log_start
         };
-        tokio::select! {
-            biased;
-            Some(written) = dispatcher.dead_letters.join_next() => {
-                dispatcher.finish_dead_letters(written.map_err(|_| interrupted())?);
+        // A job that needs no round must not keep the other events waiting, so jobs come last.
+        first = loop {
+            let job = tokio::select! {
+                biased;
+                Some(written) = dispatcher.dead_letters.join_next() => {
+                    dispatcher.finish_dead_letters(written.map_err(|_| interrupted())?);
+                    break None;
+                }
+                is_open = async { watermarks.wait_for(has_news).await.is_ok() } => {
+                    break is_open.then_some(None).ok_or_else(interrupted)?;
+                }
+                changed = metadata.changed() => break changed.map(|()| None).map_err(|_| interrupted())?,
+                () = sleep_until_some(wake_at) => break None,
+                job = jobs.recv() => job.ok_or_else(interrupted)?,
+            };
+            let Some(queue) = dispatcher.queues.get_mut(&job.queue) else { break Some(job) };
+            match queue.serve_idle(&dispatcher.cx, job) {
+                Ok(due_at) => wake_at = wake_at.into_iter().chain(due_at).min(),
+                Err(job) => break Some(job),
             }
-            job = jobs.recv() => first = Some(job.ok_or_else(interrupted)?),
-            is_open = async { watermarks.wait_for(has_news).await.is_ok() } => {
-                is_open.then_some(()).ok_or_else(interrupted)?;
-            }
-            changed = metadata.changed() => changed.map_err(|_| interrupted())?,
-            () = sleep_until_some(wake_at) => {}
-        }
+        };
     }
 }
 
@@ -133,6 +143,7 @@ impl Dispatcher {
         mut next: Option<Job>,
         jobs: &mut mpsc::Receiver<Job>,
     ) -> Result<(), Error> {
+        self.queues.values_mut().for_each(ActiveQueue::admit_newcomers);
         self.follow_metadata().await?;
         while let Some(job) = next.take().or_else(|| jobs.try_recv().ok()) {
             self.handle(job).await?;

@@ -24,6 +24,9 @@ const READ_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a worker whose wait has ended is kept while the leader is still reading older records.
 const OVERTIME_MAX: Duration = Duration::from_secs(2);
 
+/// The long waits of consumers end at multiples of this many milliseconds, so that they share a round.
+const WAIT_STEP_MS: u64 = 1_000;
+
 /// A worker that waits for records.
 #[derive(Debug)]
 pub(super) struct Waiter {
@@ -35,6 +38,17 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
+    pub(super) fn new(cx: &Context, request: LeaseOperation, reply: Reply) -> Self {
+        let mut until = Instant::now() + Duration::from_millis(request.wait_ms.into());
+        if request.consumer != 0 && u64::from(request.wait_ms) >= WAIT_STEP_MS {
+            let elapsed_ms = (until - cx.created_at).as_millis() as u64;
+            until = cx.created_at
+                + Duration::from_millis((elapsed_ms + 1).next_multiple_of(WAIT_STEP_MS));
+        }
+        let end = cx.partition.watermarks().progress.high_watermark;
+        Self { request, reply, until, end }
+    }
+
     pub(super) const fn lease(&self) -> LeaseId {
         LeaseId::new(self.request.lease)
     }
@@ -68,13 +82,12 @@ impl ActiveQueue {
             return responses.push(Response { queue, reply, body, needs_quorum: true });
         }
         self.waiters.retain(|waiter| waiter.lease() != lease);
-        let until = Instant::now() + Duration::from_millis(request.wait_ms.into());
-        let end = cx.partition.watermarks().progress.high_watermark;
-        self.waiters.push_back(Waiter { request, reply, until, end });
+        self.waiters.push_back(Waiter::new(cx, request, reply));
     }
 
     /// Fires the timers, and serves the waiting workers.
     pub(super) async fn run_round(&mut self, cx: &Context, responses: &mut Vec<Response>) {
+        self.is_drained = false;
         if self.is_standby {
             self.backlog.suspend_ttls();
             self.consumers.expire();
@@ -115,6 +128,10 @@ impl ActiveQueue {
                 return self.fail_waits(err, responses);
             }
         }
+        self.is_drained = self.resume_at.is_none()
+            && self.sorting_since.is_none()
+            && self.backlog.leasable().next().is_none()
+            && self.waiters.iter().any(|waiter| self.is_eligible(waiter));
         self.end_waits(cx, responses);
     }
 

@@ -29,6 +29,7 @@ mod dead_letters;
 mod dedup;
 mod dispatcher;
 mod dying;
+mod idle;
 mod lanes;
 mod leasing;
 mod length;
@@ -79,6 +80,7 @@ struct Context {
     core: Arc<Core>,
     cluster: Arc<Cluster>,
     partition: Partition,
+    created_at: tokio::time::Instant,
 }
 
 /// Runs an operation on a partition that this broker leads.
@@ -170,7 +172,12 @@ fn start_dispatchers(core: &Arc<Core>, cluster: &Arc<Cluster>, replicas: Vec<Arc
 impl Context {
     fn of(core: &Arc<Core>, cluster: &Arc<Cluster>, group: RaftGroupId) -> Result<Self, Error> {
         let partition = led_partition(cluster, group)?;
-        Ok(Self { core: Arc::clone(core), cluster: Arc::clone(cluster), partition })
+        Ok(Self {
+            core: Arc::clone(core),
+            cluster: Arc::clone(cluster),
+            partition,
+            created_at: tokio::time::Instant::now(),
+        })
     }
 
     fn dispatcher(&self) -> mpsc::Sender<Job> {
