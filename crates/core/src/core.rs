@@ -28,6 +28,7 @@ use crate::groups::coordinator::{Lags, Sessions};
 use crate::identity::Identity;
 use crate::index::{self, Index};
 use crate::limits::budget::Budget;
+use crate::limits::fair::Counts;
 use crate::mirror::MirrorRuntime;
 use crate::operations::stop_reservation::StopReservation;
 use crate::queues::QueueRuntime;
@@ -36,8 +37,8 @@ use crate::security::Security;
 use crate::tiering::{TieringRuntime, upload_redriven};
 use crate::transactions::coordinator::Completions;
 use crate::{
-    ClientMemory, FetchSessions, GaugeGuard, KafkaCounters, Limit, LimitLog, READ_BYTES_MIN,
-    RequestCounters, Tls, limits, metrics,
+    ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls,
+    limits, metrics,
 };
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
@@ -88,16 +89,17 @@ pub struct Core {
     pub(crate) activity: Opaque<Activity>,
     pub(crate) clients: Opaque<Arc<Clients>>,
     client_memory: Arc<ClientMemory>,
+    pub(crate) counts: Counts,
     /// The memory budget for produced batches that are waiting for an ack.
-    pub(crate) in_flight: Arc<Budget>,
+    pub(crate) in_flight: Pool,
     /// The memory budget for batches that were read for consumers but not sent yet.
-    pub(crate) fetched: Arc<Budget>,
+    pub(crate) fetched: Pool,
     /// The memory budget for records that subscriptions have read but HTTP/2 has not sent yet.
-    pub(crate) subscribed: Arc<Budget>,
+    pub(crate) subscribed: Pool,
     /// The memory budget for partially received requests and large unsent responses.
-    received: Arc<Budget>,
+    pub(crate) received: Pool,
     /// The same budget for the calls that need no credentials.
-    open_calls_received: Arc<Budget>,
+    pub(crate) open_calls_received: Arc<Budget>,
     /// Limits how many large decompressions run concurrently. Validating a large produced batch
     /// takes a permit, and so does decoding compressed batches from the log.
     pub(crate) decompression_slots: Arc<Semaphore>,
@@ -128,13 +130,14 @@ impl Core {
         let received = config.limits.receive_bytes;
         let validations_max = limits::validations_max(&config);
         let client_bytes = limits::client_bytes(&config) as usize;
-        let fetched = Budget::new(fetched.bytes());
+        let fetched = Pool::new(Limit::FetchBytes, fetched.bytes());
         let limits = Arc::<LimitLog>::default();
         let client_memory =
-            ClientMemory::new(client_bytes, Arc::clone(&fetched), Arc::clone(&limits));
+            ClientMemory::new(client_bytes, Arc::clone(fetched.budget()), Arc::clone(&limits));
         Arc::new(Self {
             mirrors: Opaque::new(MirrorRuntime::new(&config.mirror)),
             tiering: Opaque::new(TieringRuntime::new(&config.remote)),
+            counts: Counts::new(&config),
             config,
             env,
             authorizer,
@@ -160,13 +163,13 @@ impl Core {
             schemas: Opaque::default(),
             activity: Opaque::default(),
             clients: Opaque::default(),
-            in_flight: Budget::new(in_flight.bytes()),
+            in_flight: Pool::new(Limit::InFlightBytes, in_flight.bytes()),
             fetch_sessions: FetchSessions::new(Arc::clone(&client_memory)),
             client_memory,
             limits,
             fetched,
-            subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),
-            received: Budget::new(received.bytes()),
+            subscribed: Pool::new(Limit::SubscribeBytes, limits::SUBSCRIBE_BYTES_MAX),
+            received: Pool::new(Limit::ReceiveBytes, received.bytes()),
             open_calls_received: Budget::new(limits::OPEN_CALLS_BYTES_MAX),
             decompression_slots: Arc::new(Semaphore::new(limits::DECOMPRESSIONS_MAX)),
             validation_slots: Arc::new(Semaphore::new(validations_max)),
@@ -342,62 +345,10 @@ impl Core {
         &self.fetch_sessions
     }
 
-    /// The memory budget for partially received requests and large unsent responses.
-    pub const fn receive_budget(&self) -> &Arc<Budget> {
-        &self.received
-    }
-
-    /// The memory of the clients' connections, calls and buffers.
+    /// The memory of the clients' connections, calls and buffers. This handle charges the broker's own
+    /// account.
     pub const fn client_memory(&self) -> &Arc<ClientMemory> {
         &self.client_memory
-    }
-
-    /// The most bytes that one fetch response should have now, so that slow consumers leave memory
-    /// for the others.
-    pub fn fetch_share(&self) -> usize {
-        self.fetched.share().max(READ_BYTES_MIN)
-    }
-
-    /// Counts a client's call or stream as open.
-    ///
-    /// # Errors
-    /// If `limits.calls` are open already.
-    pub fn admit_call(&self) -> Result<GaugeGuard, Error> {
-        self.counters
-            .calls
-            .admit(self.config.limits.calls as usize)
-            .ok_or_else(|| self.limits.refuse(Limit::Calls))
-    }
-
-    /// Like [`Core::admit_call`], with a reserve for administration.
-    ///
-    /// # Errors
-    /// If the reserve is used up too.
-    pub fn admit_admin_call(&self) -> Result<GaugeGuard, Error> {
-        let max = self.config.limits.calls as usize + limits::RESERVED_CALLS_MAX;
-        self.counters.calls.admit(max).ok_or_else(|| self.limits.refuse(Limit::Calls))
-    }
-
-    /// Like [`Core::admit_call`], for a health check or reflection call, which needs no
-    /// credentials. Also returns the budget for the call's memory. While ACLs are enforced, these
-    /// calls have their own limits, so that they cannot crowd out the authenticated clients.
-    ///
-    /// # Errors
-    /// If too many are open already.
-    pub fn admit_open_call(&self) -> Result<(GaugeGuard, &Arc<Budget>), Error> {
-        if self.authorization() != AuthorizationMode::Enforce {
-            return Ok((self.admit_call()?, &self.received));
-        }
-        let calls = &self.security.open_calls;
-        let permit = calls
-            .admit(limits::OPEN_CALLS_MAX)
-            .ok_or_else(|| self.limits.refuse(Limit::OpenCalls))?;
-        Ok((permit, &self.open_calls_received))
-    }
-
-    /// The number of calls that [`Core::admit_call`] admitted and that are still open.
-    pub fn open_calls(&self) -> u64 {
-        self.counters.calls.value()
     }
 
     /// The metrics, in Prometheus' text format.

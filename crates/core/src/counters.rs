@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tidelog_log::Histogram;
 use tidelog_types::ErrorCode;
 
+use crate::Reservation;
+
 /// A number that only goes up.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
@@ -68,7 +70,7 @@ impl Gauge {
     pub(crate) fn admit(self: &Arc<Self>, max: usize) -> Option<GaugeGuard> {
         let increment = |value: u64| (value < max as u64).then_some(value + 1);
         let admitted = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
-        admitted.ok().map(|_| GaugeGuard(Arc::clone(self)))
+        admitted.ok().map(|_| GaugeGuard { gauge: Some(Arc::clone(self)), _counted: None })
     }
 
     pub(crate) fn value(&self) -> u64 {
@@ -78,11 +80,22 @@ impl Gauge {
 
 /// Counts one call or stream as open until it is dropped.
 #[derive(Debug)]
-pub struct GaugeGuard(Arc<Gauge>);
+pub struct GaugeGuard {
+    gauge: Option<Arc<Gauge>>,
+    _counted: Option<Reservation>,
+}
+
+impl GaugeGuard {
+    pub(crate) const fn of_pool(counted: Reservation) -> Self {
+        Self { gauge: None, _counted: Some(counted) }
+    }
+}
 
 impl Drop for GaugeGuard {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::Relaxed);
+        if let Some(gauge) = &self.gauge {
+            gauge.0.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 }
 
@@ -119,24 +132,6 @@ pub(crate) struct Counters {
     pub(crate) fetch_read_times: Histogram,
     /// Fetches that failed.
     pub(crate) fetch_errors: ByCode,
-    /// In-flight calls on the client listener, including streams.
-    pub(crate) calls: Arc<Gauge>,
-    /// Fetch streams that are open.
-    pub(crate) fetch_streams: Arc<Gauge>,
-    /// In-flight calls of the admin service.
-    pub(crate) admin_calls: Arc<Gauge>,
-    /// In-flight `ScrubPartition` calls.
-    pub(crate) scrub_calls: Arc<Gauge>,
-    /// In-flight `ProduceRecords` and `FetchRecords` calls.
-    pub(crate) records_calls: Arc<Gauge>,
-    pub(crate) key_calls: Arc<Gauge>,
-    pub(crate) group_waits: Arc<Gauge>,
-    pub(crate) trace_calls: Arc<Gauge>,
-    pub(crate) schema_calls: Arc<Gauge>,
-    /// In-flight calls of the group service.
-    pub(crate) group_calls: Arc<Gauge>,
-    /// Subscriptions that are open.
-    pub(crate) subscriptions: Arc<Gauge>,
     /// Leadership transfers to a preferred replica, or away from this broker while it is unfit to
     /// lead.
     pub(crate) leadership_transfers: Counter,

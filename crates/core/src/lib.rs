@@ -144,6 +144,8 @@ pub use groups::kafka as kafka_groups;
 pub use identity::{Identity, IdentityError};
 pub use limits::budget::{Budget, Reservation};
 pub use limits::client_memory::{ClientMemory, FrameMemory};
+#[doc(hidden)]
+pub use limits::fair::{Account, Pool};
 pub use limits::{Limit, LimitLog};
 pub use maps::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
 pub use metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
@@ -155,6 +157,8 @@ pub use produce::{Appender, InTransaction};
 #[expect(deprecated, reason = "a released name")]
 pub use request::exhausted;
 pub use request::{PartitionRef, invalid, isolation, size, time};
+#[doc(hidden)]
+pub use security::Probation;
 pub use security::calls::PasswordChange;
 pub use security::{Authenticator, ScramExchange, Transport};
 pub use session::Session;

@@ -21,7 +21,7 @@ use crate::security::Transport;
 use crate::security::audit::{Event, EventKind};
 use crate::security::login::{Login, Proof};
 use crate::security::policy::{Action, Decision, Subject, decide, is_admin};
-use crate::{Core, Error};
+use crate::{Account, ClientMemory, Core, Error};
 
 /// One caller's access to the broker. Every method authorizes the caller first. Cloning is cheap.
 ///
@@ -130,6 +130,20 @@ impl Session {
             connection.set_caller(&self.caller);
         }
         Self { connection, ..self }
+    }
+
+    /// The memory that is charged to the caller's connection, or without one, to the broker.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn client_memory(&self) -> &Arc<ClientMemory> {
+        self.connection.as_ref().map_or(self.core.client_memory(), |it| it.memory())
+    }
+
+    /// The account of [`Self::client_memory`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn account(&self) -> &Arc<Account> {
+        self.client_memory().account()
     }
 
     /// Lists a consumer with the caller's connection.

@@ -22,8 +22,14 @@ def batch(value, producer=-1):
     return bytes(builder.build())
 
 
-def request(api, version, body=b""):
-    return struct.pack(">ihhih", 10 + len(body), api, version, 1, -1) + body
+def request(api, version, body=b"", client=""):
+    body = client.encode() + body
+    return struct.pack(">ihhih", 10 + len(body), api, version, 1, len(client) or -1) + body
+
+
+def metadata(client):
+    """A request for no topics, by which a connection names its client."""
+    return request(3, 1, struct.pack(">i", 0), client)
 
 
 def one_topic(name, partitions):
@@ -35,9 +41,9 @@ def one_topic(name, partitions):
 API_VERSIONS = request(18, 0)
 
 
-def produce(topic, records, partitions=(0,)):
+def produce(topic, records, partitions=(0,), client=""):
     data = [struct.pack(">ii", number, len(records)) + records for number in partitions]
-    return request(0, 3, struct.pack(">hhi", -1, -1, 120_000) + one_topic(topic, data))
+    return request(0, 3, struct.pack(">hhi", -1, -1, 120_000) + one_topic(topic, data), client)
 
 
 def produced(response):
@@ -45,9 +51,10 @@ def produced(response):
     return struct.unpack(">hq", response[-22:-12])
 
 
-def fetch(topic, partitions):
+def fetch(topic, partitions, client=""):
     wanted = [struct.pack(">iqi", number, 0, 1 << 20) for number in partitions]
-    return request(1, 4, struct.pack(">iiiib", -1, 0, 1, 50 << 20, 0) + one_topic(topic, wanted))
+    limits = struct.pack(">iiiib", -1, 0, 1, 50 << 20, 0)
+    return request(1, 4, limits + one_topic(topic, wanted), client)
 
 
 class Connection(socket.socket):

@@ -10,7 +10,17 @@ from harness.amqp import Pika, declare
 from harness.console import Http
 from harness.processes import Process, wait_until
 
-from .crowds import API_VERSIONS, Connection, abandon, batch, connect_all, fetch, produce, produced
+from .crowds import (
+    API_VERSIONS,
+    Connection,
+    abandon,
+    batch,
+    connect_all,
+    fetch,
+    metadata,
+    produce,
+    produced,
+)
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -32,7 +42,9 @@ def test_a_full_broker_refuses_reports_and_can_be_administered(
     cluster = start(f"limits.{limit} = {value}")
     connected = connect_all(stack, cluster.bootstrap, 1)[0]
     with pytest.raises(ConnectionError):
-        connect_all(stack, cluster.bootstrap, 1000)
+        # Each is another client, so that none has enough to be closed for a new one.
+        for number in range(1000):
+            stack.enter_context(Connection(cluster.bootstrap)).call(metadata(f"{number}th"))
     assert cluster.reached(limit) > 0
     assert f"limits.{limit}" in cluster.cli.run("cluster", "health")
     assert "kafka" in cluster.cli.run("connection", "list")

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt, join_all};
 use futures_util::stream::StreamExt;
 use tidelog_amqp::{Frame, Method, Payload, ReplyCode};
 use tidelog_core::queues::ConsumerEvent;
-use tidelog_core::{Authenticator, Core, Error, limits};
+use tidelog_core::{Authenticator, Core, Error, Limit, limits};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::debug;
@@ -19,6 +19,9 @@ use super::handshake::{self, Opened};
 use super::transaction_memory::TransactionMemory;
 use super::transport::{Frames, Outbox};
 use crate::listener::{Accepted, Acceptor};
+
+/// This much unsent data is part of a connection's own cost.
+const OUTBOX_FREE_BYTES: usize = 8 << 10;
 
 /// While this many publishes are pending, the broker stops reading.
 const PUBLISHES_MAX: usize = 4_096;
@@ -171,9 +174,13 @@ impl<'a> Connection<'a> {
         let mut stopped = self.cx.core.stopped().boxed();
         let (mut ticks, outbox) = (interval(TICK), Arc::clone(&self.cx.outbox));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut memory = self.cx.core.client_memory().hold(0)?;
+        let mut memory = self.cx.memory.hold(0)?;
         loop {
-            self.cx.core.client_memory().resize(&mut memory, outbox.memory())?;
+            let (own, bytes) =
+                (&self.cx.memory, || outbox.memory().saturating_sub(OUTBOX_FREE_BYTES));
+            own.account()
+                .wait_for_room(&[Limit::ClientBytes], || own.resize(&mut memory, bytes()))
+                .await?;
             let unwritten = outbox.len();
             let delivers = unwritten < DELIVERY_BACKLOG_BYTES;
             let reads = unwritten < READ_BACKLOG_BYTES && self.cx.publishes.len() < PUBLISHES_MAX;

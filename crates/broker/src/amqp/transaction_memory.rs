@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, Weak};
 
 use tidelog_core::auth::Principal;
 use tidelog_core::config::AuthorizationMode;
-use tidelog_core::{Budget, Core};
+use tidelog_core::{Budget, Core, Limit, Pool};
 use tidelog_types::sync::MutexExt;
 
 /// The budgets for the uncommitted messages of all connections.
 #[derive(Debug)]
 pub(super) struct TransactionMemory {
-    total: Arc<Budget>,
+    total: Pool,
     user_bytes_max: usize,
     /// The shares of the users that are connected. The anonymous user has no name.
     users: Mutex<BTreeMap<Option<String>, Weak<Budget>>>,
@@ -20,7 +20,7 @@ pub(super) struct TransactionMemory {
 /// The budgets that one connection's uncommitted messages are charged to.
 #[derive(Debug)]
 pub(super) struct TransactionBudgets {
-    pub(super) of_broker: Arc<Budget>,
+    pub(super) of_broker: Pool,
     pub(super) of_user: Arc<Budget>,
 }
 
@@ -31,7 +31,11 @@ impl TransactionMemory {
         let bytes = core.config().limits.receive_bytes.0 as usize;
         let has_users = core.authorization() == AuthorizationMode::Enforce;
         let user_bytes_max = if has_users { bytes / 2 } else { bytes };
-        Self { total: Budget::new(bytes), user_bytes_max, users: Mutex::default() }
+        Self {
+            total: Pool::new(Limit::ReceiveBytes, bytes),
+            user_bytes_max,
+            users: Mutex::default(),
+        }
     }
 
     pub(super) fn budgets_of(&self, principal: &Principal) -> TransactionBudgets {
@@ -43,6 +47,6 @@ impl TransactionMemory {
             users.insert(name, Arc::downgrade(&share));
             share
         });
-        TransactionBudgets { of_broker: Arc::clone(&self.total), of_user }
+        TransactionBudgets { of_broker: self.total.clone(), of_user }
     }
 }

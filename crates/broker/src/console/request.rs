@@ -104,9 +104,9 @@ impl Exchange {
 
     async fn run(&mut self, route: &Route, body: Body) -> Result<Response, Error> {
         let (session, console) = (self.authenticate().await?, Arc::clone(&self.connection.console));
-        let _call = console.core.admit_admin_call()?;
+        let _call = console.core.count_admin_call(session.account())?;
         let (body, _memory) =
-            self.read(body, BODY_BYTES_MAX, console.core.receive_budget().empty()).await?;
+            self.read(body, BODY_BYTES_MAX, console.core.receive_memory(session.account())).await?;
         let call = Call { console, session, params: self.params.clone(), body };
         let error = match (route.handler)(call.clone()).await {
             Ok(reply) => return Ok(self.respond(reply)),
@@ -144,8 +144,7 @@ impl Exchange {
             .connection
             .console
             .core
-            .admit_open_call()
-            .map(|(call, budget)| (call, budget.empty()))?;
+            .count_open_call(self.connection.authenticator.client_memory().account())?;
         self.read(body, LOGIN_BYTES_MAX, memory).await?;
         let secret = self.params.0.remove("password").unwrap_or_default();
         let credentials = Credentials::from_plain(

@@ -186,7 +186,7 @@ async fn serve(core: Arc<Core>, server: Server, service: AnyService, acceptor: A
             let (authenticator, accepted) = accepted.register(&core);
             let slot = Arc::clone(&accepted.permit.slot);
             closed = select(closed, slot.evicted().boxed()).map(drop).boxed();
-            let unread = Unread::new(core.client_memory());
+            let unread = Unread::new(slot.memory());
             (
                 Remote::Client(Arc::new(Client {
                     authenticator,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Buf;
 use futures_util::future::{BoxFuture, try_join};
-use tidelog_core::{Core, Reservation, limits};
+use tidelog_core::{ClientMemory, Core, Reservation, limits};
 use tidelog_kafka::Frame;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
@@ -48,11 +48,13 @@ pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
     let (incoming, outgoing) = tokio::io::split(io);
     let (queue, pending) = mpsc::channel(limits::KAFKA_PIPELINE_MAX);
     let client_host = peer.map(|peer| format!("/{}", peer.ip())).unwrap_or_default().into();
+    let own = Arc::clone(authenticator.client_memory());
     let mut reader = Incoming::new(Arc::clone(&core), authenticator, client_host);
-    let reading = reader.read_requests(Frames::new(Arc::clone(&core), incoming), queue);
+    let reading =
+        reader.read_requests(Frames::new(Arc::clone(&core), Arc::clone(&own), incoming), queue);
     let ended = tokio::select! {
         biased;
-        ended = try_join(reading, write_responses(&core, outgoing, pending)) => ended,
+        ended = try_join(reading, write_responses(&core, &own, outgoing, pending)) => ended,
         () = core.closed() => return,
     };
     let (peer, client_id) =
@@ -71,6 +73,7 @@ pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
 /// ended and the queue is empty.
 async fn write_responses(
     core: &Core,
+    own: &ClientMemory,
     mut io: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Pending>,
 ) -> Result<(), Closed> {
@@ -79,7 +82,7 @@ async fn write_responses(
         if memory.is_empty() {
             // Reserve memory for the response, which stays in memory until the client has read it.
             // A response that describes many topics or groups can be large.
-            memory.push(reserve_single(core, frame.remaining()).await?);
+            memory.push(reserve_single(core, own, frame.remaining()).await?);
         }
         let write = async {
             io.write_all_buf(&mut frame).await?;

@@ -196,14 +196,15 @@ impl Incoming {
             }
             AnyRequest::Original(Request::Produce(request)) => {
                 let cx = self.context(version).await?;
-                let memory = Some(reserve(&cx.core, memory).await?);
+                let memory = Some(reserve(&cx.core, cx.session.client_memory(), memory).await?);
                 let producer = self.producer.get_or_insert_with(|| Producer::new(&cx.session));
                 let response = producer.admit(cx, id, request, frame_bytes).await;
                 Admitted { response, memory, is_pipelined: true }
             }
             request => {
                 let cx = self.context(version).await?;
-                let memory = Some(reserve_single(&cx.core, memory).await?);
+                let memory =
+                    Some(reserve_single(&cx.core, cx.session.client_memory(), memory).await?);
                 Admitted {
                     response: dispatch::handle(cx, id, request),
                     memory,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_core::limits::{self, Backoff};
-use tidelog_core::{Core, FrameMemory, Limit, Reservation};
+use tidelog_core::{ClientMemory, Core, FrameMemory, Limit, Reservation};
 use tidelog_kafka::RequestError;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -75,12 +75,13 @@ pub(super) struct Received {
 /// The incoming half of a connection.
 pub(super) struct Frames<R> {
     core: Arc<Core>,
+    memory: Arc<ClientMemory>,
     io: BufReader<R>,
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
-    pub(super) fn new(core: Arc<Core>, io: R) -> Self {
-        Self { core, io: BufReader::new(io) }
+    pub(super) fn new(core: Arc<Core>, memory: Arc<ClientMemory>, io: R) -> Self {
+        Self { core, memory, io: BufReader::new(io) }
     }
 
     /// Waits for the first byte of the next request. Returns `false` if the client has closed the
@@ -110,15 +111,13 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         let mut start = None;
         if size > FREE_BYTES {
             let bytes = size.min(SMALL_BYTES);
-            let permit =
-                timeout(limits::MESSAGE_TIMEOUT, self.core.client_memory().frame(bytes as u32))
-                    .await;
+            let permit = timeout(limits::MESSAGE_TIMEOUT, self.memory.frame(bytes as u32)).await;
             start = Some(permit.map_err(|_| {
                 Closed::Failed("no memory for a request (limits.client_bytes)".to_owned())
             })?);
             self.fill(&mut frame, bytes, Instant::now() + limits::MESSAGE_TIMEOUT).await?;
         }
-        let memory = reserve_single(&self.core, size).await?;
+        let memory = reserve_single(&self.core, &self.memory, size).await?;
         let turn = start.map(FrameMemory::into_turn);
         self.fill(&mut frame, size, Instant::now() + limits::MESSAGE_TIMEOUT).await?;
         Ok(Received { frame: frame.freeze(), memory, turn })
@@ -145,17 +144,30 @@ impl<R: AsyncRead + Unpin> Frames<R> {
 
 /// Like [`reserve`], for a buffer that a connection has only one of. A small one is part of the
 /// connection's own cost, so heartbeats continue when the memory is used up.
-pub(super) async fn reserve_single(core: &Core, bytes: usize) -> Result<Reservation, Closed> {
-    if bytes <= FREE_BYTES { Ok(core.receive_budget().empty()) } else { reserve(core, bytes).await }
+pub(super) async fn reserve_single(
+    core: &Core,
+    own: &ClientMemory,
+    bytes: usize,
+) -> Result<Reservation, Closed> {
+    if bytes <= FREE_BYTES {
+        Ok(core.receive_memory(own.account()))
+    } else {
+        reserve(core, own, bytes).await
+    }
 }
 
 /// Reserves `bytes`. If `limits.receive_bytes` is exhausted, a large reservation waits, and the broker
 /// stops reading from the connection, which applies backpressure to the client.
-pub(super) async fn reserve(core: &Core, bytes: usize) -> Result<Reservation, Closed> {
+pub(super) async fn reserve(
+    core: &Core,
+    own: &ClientMemory,
+    bytes: usize,
+) -> Result<Reservation, Closed> {
     if bytes <= SMALL_BYTES {
-        return core.client_memory().hold(bytes).map_err(|error| Closed::Failed(error.message));
+        let held = own.account().wait_for_room(&[Limit::ClientBytes], || own.hold(bytes)).await;
+        return held.map_err(|error| Closed::Failed(error.message));
     }
-    let mut memory = core.receive_budget().empty();
+    let mut memory = core.receive_memory(own.account());
     let (mut backoff, deadline) = (MEMORY_BACKOFF, Instant::now() + limits::MESSAGE_TIMEOUT);
     if memory.grow(bytes) {
         return Ok(memory);

@@ -54,7 +54,10 @@ impl Accepted {
             Authenticator::new(Arc::clone(core), self.listener.endpoint, self.transport())
                 .on_network(self.listener.network.clone())
                 .through_proxy(self.proxy.map(|proxy| proxy.ip()));
-        let io = authenticator.register(self.io, self.peer);
+        let slot = &self.permit.slot;
+        let probation = slot.is_on_probation().then(|| Arc::clone(slot) as _);
+        let io =
+            authenticator.register_with(self.io, self.peer, Arc::clone(slot.memory()), probation);
         (authenticator, Self { io, ..self })
     }
 }

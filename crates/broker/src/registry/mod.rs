@@ -105,10 +105,11 @@ async fn call(
         head.headers.get(AUTHORIZATION).map(|it| Credentials::from_header(it.as_bytes()));
     let client_id = head.headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
     let session = authenticator.login(credentials, client_id.unwrap_or_default()).await?;
-    let _call = core.admit_call()?;
+    let _call = core.count(session.account(), tidelog_core::Limit::Calls)?;
     let (handler, params) = routes::find(&head.method, &head.uri)?;
     let (body, _memory) =
-        http1::read_body(core, body, REQUEST_BYTES_MAX, core.receive_budget().empty()).await?;
+        http1::read_body(core, body, REQUEST_BYTES_MAX, core.receive_memory(session.account()))
+            .await?;
     handler(&Request { session, params, body }).await
 }
 

@@ -19,11 +19,12 @@ const VALUE_BYTES: usize = 128;
 /// Returns the body, and a reservation that also covers its parsed form.
 pub(super) async fn read(
     core: &Core,
+    memory: Reservation,
     incoming: &mut Incoming,
     has_messages: bool,
 ) -> Result<(Bytes, Reservation), Failure> {
     let bytes_max = if has_messages { SEND_BYTES_MAX } else { SQS_CONTROL_BYTES_MAX };
-    let read = http1::read_body(core, incoming, bytes_max, core.receive_budget().empty());
+    let read = http1::read_body(core, incoming, bytes_max, memory);
     let (body, mut memory) = read.await.map_err(read_failure)?;
     let values = count_values(&body);
     if values > SQS_VALUES_MAX {

@@ -121,9 +121,10 @@ impl Connection {
             .authenticator
             .login(credentials(&head.headers), text("user-agent").unwrap_or_default())
             .await?;
-        let _call = self.core.admit_call()?;
+        let _call = self.core.count(session.account(), tidelog_core::Limit::Calls)?;
+        let memory = self.core.receive_memory(session.account());
         let has_messages = action.starts_with("SendMessage") && session.may_write_somewhere();
-        let (body, _memory) = body::read(&self.core, body, has_messages).await?;
+        let (body, _memory) = body::read(&self.core, memory, body, has_messages).await?;
         let cx = Context {
             core: Arc::clone(&self.core),
             queues: session.queues(),

@@ -49,6 +49,14 @@ pub struct ClientConnection {
     pub received_bytes: u64,
     /// The bytes to the client.
     pub sent_bytes: u64,
+    /// The rate of bytes from the client, over the last interval of five seconds.
+    pub received_bytes_per_second: u64,
+    /// The same for the bytes to the client.
+    pub sent_bytes_per_second: u64,
+    /// The broker's memory that the connection holds.
+    pub held_bytes: u64,
+    /// Its running gRPC and HTTP calls, including streams, or its AMQP consumers.
+    pub open_calls: u32,
     /// Up to 32 groups and queues that it has consumed from in the last 75 seconds.
     pub consumers: Vec<ConnectionConsumer>,
 }
@@ -145,6 +153,10 @@ fn connection(wire: v1::ClientConnection) -> ClientConnection {
         opened: Timestamp(wire.opened_time_ms),
         received_bytes: wire.received_bytes,
         sent_bytes: wire.sent_bytes,
+        received_bytes_per_second: wire.received_bytes_per_second,
+        sent_bytes_per_second: wire.sent_bytes_per_second,
+        held_bytes: wire.held_bytes,
+        open_calls: wire.open_calls,
         consumers: wire.consumers.into_iter().map(consumer).collect(),
     }
 }

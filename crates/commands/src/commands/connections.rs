@@ -46,6 +46,10 @@ struct View<'a> {
     opened_ms: i64,
     received_bytes: u64,
     sent_bytes: u64,
+    received_bytes_per_second: u64,
+    sent_bytes_per_second: u64,
+    held_bytes: u64,
+    open_calls: u32,
 }
 
 #[derive(Debug, Serialize)]
@@ -67,6 +71,11 @@ const COLUMNS: &[Column] = &[
     Column::number("BYTES-OUT"),
     Column::text("TLS").only_wide(),
     Column::text("OPENED").only_wide(),
+    // New columns go last, because scripts select fields by position.
+    Column::number("IN/S"),
+    Column::number("OUT/S"),
+    Column::number("HELD"),
+    Column::number("CALLS"),
 ];
 const CONSUMER_COLUMNS: &[Column] = &[
     Column::text("CONNECTION"),
@@ -139,6 +148,10 @@ fn print_connections(globals: &Globals, connections: &[ClientConnection]) -> std
             &view.sent_bytes.to_string(),
             if view.tls { "yes" } else { "no" },
             &globals.zone().show(Timestamp(view.opened_ms)),
+            &view.received_bytes_per_second.to_string(),
+            &view.sent_bytes_per_second.to_string(),
+            &view.held_bytes.to_string(),
+            &view.open_calls.to_string(),
         ])
     })
 }
@@ -178,10 +191,14 @@ impl<'a> View<'a> {
             opened_ms: connection.opened.0,
             received_bytes: connection.received_bytes,
             sent_bytes: connection.sent_bytes,
+            received_bytes_per_second: connection.received_bytes_per_second,
+            sent_bytes_per_second: connection.sent_bytes_per_second,
+            held_bytes: connection.held_bytes,
+            open_calls: connection.open_calls,
         }
     }
 
-    fn cells(&self, more: [&str; 4]) -> Vec<String> {
+    fn cells<const N: usize>(&self, more: [&str; N]) -> Vec<String> {
         let cells = [self.id, self.listener, self.address, self.principal, self.client_id]
             .into_iter()
             .chain(more);

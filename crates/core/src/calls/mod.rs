@@ -3,6 +3,7 @@
 //! The requests and responses are the plain structs of `tidelog-proto`, where each field is
 //! documented. A broker forwards them to another broker as they are.
 
+mod admission;
 mod at_leaders;
 
 use futures_util::future::{BoxFuture, FutureExt};

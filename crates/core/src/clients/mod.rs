@@ -3,10 +3,11 @@
 //! A front end registers each connection and gets its `socket` back, which counts the bytes and fails
 //! once the connection is closed. Sessions add who has logged in, and what the client consumes.
 
+pub(crate) mod arbiter;
 mod socket;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -14,17 +15,20 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_raft::BoxedIo;
 use tidelog_types::sync::MutexExt;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use self::socket::{Socket, SocketState};
-use crate::Core;
 use crate::auth::{Caller, Principal};
 use crate::endpoint::ListenerId;
+use crate::limits::fair::ClientName;
+use crate::{Account, ClientMemory, Core, Limit};
 
 /// How long a consumer is listed after its last request. It exceeds the longest poll.
 const CONSUMER_TIMEOUT: Duration = Duration::from_secs(75);
 /// The most consumers that are listed for one connection.
 const CONSUMERS_MAX: usize = 32;
+/// The interval over which a connection's rates are measured.
+const RATE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The open connections.
 #[derive(Debug, Default)]
@@ -42,7 +46,12 @@ pub(crate) struct Connection {
     number: u64,
     /// The fields that never change.
     opened: v1::ClientConnection,
+    host: Option<IpAddr>,
+    opened_at: Instant,
+    memory: Arc<ClientMemory>,
     socket: SocketState,
+    /// The received and the sent bytes: their totals at the last sample, and their rates before it.
+    rates: Mutex<[(u64, u64); 2]>,
     caller: Mutex<Option<Arc<Caller>>>,
     consumers: Mutex<Vec<(v1::ConnectionConsumer, Instant)>>,
 }
@@ -61,35 +70,74 @@ impl Clients {
         listener: &ListenerId,
         peer: Option<SocketAddr>,
         tls: bool,
+        memory: Arc<ClientMemory>,
         io: BoxedIo,
     ) -> (Arc<Connection>, BoxedIo) {
         let opened_time_ms = core.now().0;
-        let mut table = core.clients.0.locked();
-        // Numbers follow the clock, so that a restarted broker does not reuse them.
-        let number = (table.last_number + 1).max(opened_time_ms.unsigned_abs() << 4);
-        let broker_id = core.config.broker().0;
         let opened = v1::ClientConnection {
-            id: format!("{broker_id}-{number:x}"),
-            broker_id,
+            broker_id: core.config.broker().0,
             listener: listener.to_string(),
             address: peer.map(|peer| peer.to_string()).unwrap_or_default(),
             tls,
             opened_time_ms,
             ..Default::default()
         };
+        // Numbers follow the clock, so that a restarted broker does not reuse them.
+        let connection = core.clients.add(opened_time_ms.unsigned_abs() << 4, opened, memory);
+        (
+            Arc::clone(&connection),
+            Box::new(Socket { io, connection, clients: Arc::clone(&core.clients) }),
+        )
+    }
+
+    fn add(
+        &self,
+        number_min: u64,
+        opened: v1::ClientConnection,
+        memory: Arc<ClientMemory>,
+    ) -> Arc<Connection> {
+        let mut table = self.0.locked();
+        let number = (table.last_number + 1).max(number_min);
         let connection = Arc::new(Connection {
             number,
-            opened,
+            host: opened.address.parse().ok().map(|peer: SocketAddr| peer.ip().to_canonical()),
+            opened: v1::ClientConnection {
+                id: format!("{}-{number:x}", opened.broker_id),
+                ..opened
+            },
+            opened_at: Instant::now(),
+            memory,
             socket: SocketState::default(),
+            rates: Mutex::default(),
             caller: Mutex::default(),
             consumers: Mutex::default(),
         });
         table.last_number = number;
         table.open.insert(number, Arc::clone(&connection));
-        (
-            Arc::clone(&connection),
-            Box::new(Socket { io, connection, clients: Arc::clone(&core.clients) }),
-        )
+        connection
+    }
+
+    /// The connections of each client.
+    fn by_client(&self) -> BTreeMap<ClientName, Vec<Arc<Connection>>> {
+        let mut clients: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for connection in self.all() {
+            clients.entry(connection.client_name()).or_default().push(connection);
+        }
+        clients
+    }
+
+    /// Samples the connections' traffic until the broker stops.
+    pub(crate) async fn measure_rates(self: Arc<Self>) {
+        loop {
+            sleep(RATE_INTERVAL).await;
+            for connection in self.all() {
+                let totals = [&connection.socket.received, &connection.socket.sent];
+                for ((sampled, rate), total) in connection.rates.locked().iter_mut().zip(totals) {
+                    let total = total.load(Ordering::Relaxed);
+                    (*sampled, *rate) = (total, (total - *sampled) / RATE_INTERVAL.as_secs());
+                }
+            }
+        }
     }
 
     /// The connections, oldest first.
@@ -111,7 +159,41 @@ pub(crate) fn split_id(id: &str) -> Option<(u32, u64)> {
 
 impl Connection {
     pub(crate) fn set_caller(&self, caller: &Arc<Caller>) {
-        *self.caller.locked() = Some(Arc::clone(caller));
+        let before = self.caller.locked().replace(Arc::clone(caller));
+        if before.is_none_or(|before| before.client_id != caller.client_id) {
+            self.account().join(|| self.client_name());
+        }
+    }
+
+    fn client_name(&self) -> ClientName {
+        match self.caller.locked().as_deref() {
+            Some(Caller { principal: Principal::User(name), .. }) => ClientName::User(name.clone()),
+            caller => ClientName::anonymous(self.host, caller.map_or("", |it| &it.client_id)),
+        }
+    }
+
+    fn has_caller(&self) -> bool {
+        self.caller.locked().is_some()
+    }
+
+    const fn number(&self) -> u64 {
+        self.number
+    }
+
+    const fn opened_at(&self) -> Instant {
+        self.opened_at
+    }
+
+    pub(crate) const fn memory(&self) -> &Arc<ClientMemory> {
+        &self.memory
+    }
+
+    pub(crate) fn account(&self) -> &Arc<Account> {
+        self.memory.account()
+    }
+
+    fn traffic_bytes(&self) -> u64 {
+        self.socket.received.load(Ordering::Relaxed) + self.socket.sent.load(Ordering::Relaxed)
     }
 
     /// Records a request of a consumer.
@@ -135,7 +217,15 @@ impl Connection {
     pub(crate) fn describe(&self) -> v1::ClientConnection {
         let caller = self.caller.locked().clone();
         let consumers = self.consumers.locked().clone().into_iter();
+        let [(_, received_bytes_per_second), (_, sent_bytes_per_second)] = *self.rates.locked();
         v1::ClientConnection {
+            received_bytes_per_second,
+            sent_bytes_per_second,
+            held_bytes: self.account().held_bytes() as u64,
+            open_calls: self
+                .account()
+                .held(Limit::Calls)
+                .max(self.account().held(Limit::QueueConsumers)) as u32,
             principal: match caller.as_ref().map(|caller| &caller.principal) {
                 Some(Principal::User(name)) => format!("User:{name}"),
                 Some(_) => "User:ANONYMOUS".to_owned(),

@@ -39,7 +39,10 @@ impl SocketState {
     fn check(&self, waker: &AtomicWaker, cx: &Context<'_>) -> io::Result<()> {
         waker.register(cx.waker());
         if self.is_closed.load(Ordering::Acquire) {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "closed by an operator"));
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "closed by an operator, or to make room",
+            ));
         }
         Ok(())
     }

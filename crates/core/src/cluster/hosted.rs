@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::opening::OpeningQueue;
 use crate::config::LimitsConfig;
 use crate::counters::Traffic;
-use crate::limits::budget::Budget;
+use crate::{Limit, Pool};
 
 /// One replica.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Replica {
     pub(crate) topic: TopicName,
     pub(crate) state: ReplicaState,
     /// This partition's memory budget for produced batches that are waiting for an ack.
-    pub(crate) share: Arc<Budget>,
+    pub(crate) share: Pool,
     /// The produce rate limiter, if a limit is configured.
     pub(crate) throttle: Option<Throttle>,
     pub(crate) traffic: Traffic,
@@ -85,7 +85,7 @@ impl Replica {
         rules: BatchRules,
     ) -> Self {
         let batch_rules = RwLock::new(rules);
-        let share = Budget::new(limits.in_flight_bytes_per_partition.bytes());
+        let share = Pool::new(Limit::PartitionBytes, limits.in_flight_bytes_per_partition.bytes());
         let throttle = Throttle::new(limits.partition_rate_max.0);
         let (traffic, read_pause) = Default::default();
         Self { group, topic, state, share, throttle, traffic, read_pause, batch_rules }

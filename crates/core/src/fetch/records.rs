@@ -11,7 +11,7 @@ use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, batch};
 use tokio::time::Instant;
 
-use super::reader::{READ_BYTES_MIN, Reader, Start};
+use super::reader::{Reader, Start};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::cluster::route::{Policy, Remote, Repeat, is_temporary};
@@ -113,10 +113,9 @@ async fn fetch_remote(
         if bounds.wait.is_zero() { Some(session.admit(Class::Records)?) } else { None };
     let mut request = request.clone();
     // Ask the leader for no more bytes than this broker could reserve.
-    let reserved = session.core.fetched.reserve_up_to(bounds.bytes, READ_BYTES_MIN).bytes();
+    let reserved = session.fetch_share(bounds.bytes);
     request.max_bytes = u32::try_from(reserved).unwrap_or(u32::MAX);
-    let mut held =
-        session.core.client_memory().hold(if permit.is_some() { reserved } else { 0 })?;
+    let mut held = session.client_memory().hold(if permit.is_some() { reserved } else { 0 })?;
     let response = leader.send(&request).await?;
     if permit.is_none() && !response.records.is_empty() {
         // The long poll returned records, so it now counts against the limit of concurrent calls.
@@ -126,8 +125,8 @@ async fn fetch_remote(
     }
     let bytes = response.encoded_len();
     // The fetch budget never refuses, so check that the clients' memory has room for an excess.
-    session.core.client_memory().resize(&mut held, bytes)?;
-    let memory = session.core.fetched.reserve_up_to(bytes, bytes);
+    session.client_memory().resize(&mut held, bytes)?;
+    let memory = session.core.fetched.reserve_anyway(session.account(), bytes);
     Ok((response, (memory, permit)))
 }
 
@@ -175,7 +174,7 @@ async fn read_records(
     // Count this call against the limit of concurrent calls only if its wait has ended with records,
     // so that idle consumers do not block other calls.
     if !bounds.wait.is_zero() && !reader.is_behind() {
-        let memory = session.core.fetched.reserve_up_to(0, 0);
+        let memory = session.core.fetched.empty(session.account());
         return Ok((response(&reader, Vec::new(), reader.next_offset()), (memory, None)));
     }
     let permit = session.admit(Class::Records)?;

@@ -30,6 +30,12 @@ impl FetchSessions {
         self.memory.empty()
     }
 
+    /// Like [`Self::empty_reservation`], charged to the caller's connection.
+    #[doc(hidden)]
+    pub fn empty_reservation_of(&self, caller: &Session) -> Reservation {
+        self.memory.empty().charged_to(caller.account(), Limit::FetchSessions)
+    }
+
     /// Returns an empty reservation in the caller's share, which is half of the memory. A caller has a share
     /// only if ACLs restrict it.
     pub fn share_of(&self, caller: &Session) -> Option<Reservation> {

@@ -70,8 +70,10 @@ async fn append_here(
             return Err(Error::new(ErrorCode::InvalidRecord, message));
         }
     }
-    let memory =
-        core.in_flight.reserve(bytes).ok_or_else(|| core.limits.refuse(Limit::InFlightBytes))?;
+    let memory = core
+        .in_flight
+        .reserve(call.session.account(), bytes)
+        .ok_or_else(|| core.limits.refuse(Limit::InFlightBytes))?;
     if let Some(rules) = rules.content {
         let batch = partition::encode(records(), core.now())?;
         validation::check(core, &call.cluster, &replica.topic, rules, &batch, call.deadline)

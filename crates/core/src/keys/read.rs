@@ -33,7 +33,11 @@ impl PageLimits {
     pub(super) fn new(session: &Session, max_records: u32) -> Result<Self, Error> {
         let (default, max) = (limits::FETCH_RECORDS_DEFAULT, limits::FETCH_RECORDS_MAX);
         let records = size(max_records, default, max, "max_records")?;
-        let memory = session.core.fetched.reserve_up_to(limits::KEY_PAGE_BYTES_MAX, READ_BYTES_MIN);
+        let memory = session.core.fetched.reserve_up_to(
+            session.account(),
+            limits::KEY_PAGE_BYTES_MAX,
+            READ_BYTES_MIN,
+        );
         Ok(Self { records, memory })
     }
 

@@ -190,8 +190,10 @@ impl Follower {
             self.cursor.is_none() && self.goal.take_if(|goal| next >= *goal).is_some();
         let next = Offset(next.unsigned_abs());
         let bytes = records.iter().map(Message::encoded_len).sum();
-        let _resources =
-            (self.watched.session.core.fetched.reserve_up_to(bytes, bytes), scan_permit);
+        let _resources = (
+            self.watched.session.core.fetched.reserve_anyway(self.watched.session.account(), bytes),
+            scan_permit,
+        );
         Ok(Update { group: self.group, records, next, has_just_caught_up, _resources })
     }
 

@@ -7,7 +7,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A pool of bytes that callers reserve and release.
+use crate::{Account, Limit};
+
+/// Room that is made for a client includes this part of the budget, for its next requests.
+const SLACK_DIVISOR: usize = 64;
+
+/// Bytes that callers reserve and release. One that several clients share belongs in a
+/// [`Pool`](crate::Pool).
 #[derive(Debug)]
 pub struct Budget {
     used: AtomicUsize,
@@ -30,12 +36,6 @@ impl Budget {
         self.max
     }
 
-    /// The most that one caller should take: a quarter of the free bytes, so that it cannot starve
-    /// the next.
-    pub(crate) fn share(&self) -> usize {
-        self.max.saturating_sub(self.used()) / 4
-    }
-
     /// The bytes that are reserved beyond the limit.
     pub(crate) fn excess(&self) -> usize {
         self.used().saturating_sub(self.max)
@@ -46,34 +46,10 @@ impl Budget {
         self.used() >= self.max
     }
 
-    fn take(&self, bytes: usize) -> bool {
-        let fits = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.max);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
-    }
-
-    fn release(&self, bytes: usize) {
-        let before = self.used.fetch_sub(bytes, Ordering::Relaxed);
-        assert!(before >= bytes, "released more bytes than were reserved");
-    }
-
-    /// Reserves exactly `bytes`, or nothing if the budget is too low.
-    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
-        self.take(bytes).then(|| Reservation { budget: Arc::clone(self), bytes })
-    }
-
     /// Creates a reservation of zero bytes, which the caller can enlarge with
     /// [`Reservation::grow`].
     pub fn empty(self: &Arc<Self>) -> Reservation {
-        Reservation { budget: Arc::clone(self), bytes: 0 }
-    }
-
-    /// Reserves `wanted` bytes, or fewer if the budget is low. Up to `least` bytes are granted even
-    /// if the budget is exhausted, so that every caller makes progress. Each caller can therefore
-    /// exceed the budget by `least`.
-    pub(crate) fn reserve_up_to(self: &Arc<Self>, wanted: usize, least: usize) -> Reservation {
-        let bytes = wanted.min(self.share().max(least));
-        self.used.fetch_add(bytes, Ordering::Relaxed);
-        Reservation { budget: Arc::clone(self), bytes }
+        Reservation { budget: Arc::clone(self), bytes: 0, owner: None }
     }
 }
 
@@ -82,23 +58,54 @@ impl Budget {
 pub struct Reservation {
     budget: Arc<Budget>,
     bytes: usize,
+    /// Set if the budget is that of a [`Pool`](crate::Pool).
+    owner: Option<(Arc<Account>, Limit)>,
 }
 
 impl Reservation {
     /// Reserves `bytes` more. Returns `false` and reserves nothing if the budget is too low.
     pub fn grow(&mut self, bytes: usize) -> bool {
-        let taken = self.budget.take(bytes);
-        if taken {
-            self.bytes += bytes;
+        let max = self.budget.max;
+        let ceiling =
+            self.owner.as_ref().map_or(max, |(account, limit)| account.ceiling(*limit, max));
+        bytes == 0 || self.grow_to(bytes, ceiling)
+    }
+
+    /// Like [`Self::grow`], if at most `ceiling` bytes are in use afterwards.
+    pub(crate) fn grow_to(&mut self, bytes: usize, ceiling: usize) -> bool {
+        let max = self.budget.max;
+        // A restraint must not refuse a request for ever that needs most of the budget.
+        let fits = |used: usize| {
+            used.checked_add(bytes).filter(|sum| *sum <= ceiling || used == 0 && *sum <= max)
+        };
+        let taken = self.budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
+        match (taken, &self.owner) {
+            (Ok(_), _) => self.count(bytes),
+            (Err(used), Some((account, limit))) => {
+                let lack = used.saturating_add(bytes).saturating_sub(max);
+                account.lacks(*limit, lack.saturating_add(max / SLACK_DIVISOR));
+            }
+            (Err(_), None) => {}
         }
-        taken
+        taken.is_ok()
     }
 
     /// Releases everything above `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
-        let excess = self.bytes.saturating_sub(bytes);
-        self.budget.release(excess);
+        let excess @ 1.. = self.bytes.saturating_sub(bytes) else { return };
+        let before = self.budget.used.fetch_sub(excess, Ordering::Relaxed);
+        assert!(before >= excess, "released more bytes than were reserved");
         self.bytes -= excess;
+        if let Some((account, limit)) = &self.owner {
+            account.release(*limit, excess);
+        }
+    }
+
+    /// An empty reservation in the same budget, for the same connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self { budget: Arc::clone(&self.budget), bytes: 0, owner: self.owner.clone() }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -107,42 +114,56 @@ impl Reservation {
 
     /// Adjusts the reservation to the bytes that were actually used, even beyond the budget.
     pub(crate) fn resize(&mut self, bytes: usize) {
-        self.budget.used.fetch_add(bytes, Ordering::Relaxed);
-        self.budget.release(self.bytes);
-        self.bytes = bytes;
+        self.shrink_to(bytes);
+        self.budget.used.fetch_add(bytes - self.bytes, Ordering::Relaxed);
+        self.count(bytes - self.bytes);
+    }
+
+    pub(crate) fn charged_to(mut self, account: &Arc<Account>, limit: Limit) -> Self {
+        assert_eq!(self.bytes, 0, "an account releases only what it has taken");
+        self.owner = Some((Arc::clone(account), limit));
+        self
+    }
+
+    fn count(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if let Some((account, limit)) = &self.owner {
+            account.take(*limit, bytes);
+        }
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.budget.release(self.bytes);
+        self.shrink_to(0);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::{Account, Limit, Pool};
 
     #[test]
     fn reservation_is_all_or_nothing_and_released_on_drop() {
-        let budget = Budget::new(100);
-        let (mut first, second) = (budget.reserve(60).unwrap(), budget.reserve(30).unwrap());
-        assert!(budget.reserve(11).is_none() && !first.grow(11));
+        let (pool, account) = (Pool::new(Limit::ReceiveBytes, 100), Account::of_broker());
+        let reserve = |bytes| pool.reserve(&account, bytes);
+        let (mut first, second) = (reserve(60).unwrap(), reserve(30).unwrap());
+        assert!(reserve(11).is_none() && !first.grow(11));
         assert!(first.grow(10));
         first.shrink_to(5);
-        assert_eq!(budget.used(), 35);
+        assert_eq!((pool.used(), account.held_bytes()), (35, 35));
         drop((first, second));
-        assert_eq!(budget.used(), 0);
+        assert_eq!((pool.used(), account.held_bytes()), (0, 0));
     }
 
     #[test]
     fn low_budget_still_grants_the_minimum() {
-        let budget = Budget::new(1000);
-        let mut first = budget.reserve_up_to(500, 10);
+        let (pool, account) = (Pool::new(Limit::FetchBytes, 1000), Account::of_broker());
+        let mut first = pool.reserve_up_to(&account, 500, 10);
         assert_eq!(first.bytes(), 250);
         first.resize(990);
-        assert_eq!(budget.reserve_up_to(500, 10).bytes(), 10);
+        assert_eq!(pool.reserve_up_to(&account, 500, 10).bytes(), 10);
         drop(first);
-        assert_eq!(budget.used(), 0);
+        assert_eq!(pool.used(), 0);
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::memory::FETCH_COPIES;
-use crate::{Budget, Endpoint, Error, Limit, LimitLog, Reservation};
+use crate::{Account, Budget, Endpoint, Error, Limit, LimitLog, Reservation};
 
 /// The tasks and the smallest buffers of a connection.
 pub(super) const CONNECTION_BYTES: usize = 32 << 10;
@@ -32,7 +32,10 @@ const FRAMES_DIVISOR: usize = 16;
 /// The memory is low once less than `1 / LOW_DIVISOR` of it is free.
 const LOW_DIVISOR: usize = 6;
 
-/// The memory of one broker's clients.
+/// New connections also leave `1 / RUNNING_DIVISOR` above the low mark to the running ones.
+const RUNNING_DIVISOR: usize = 16;
+
+/// The memory of one broker's clients. Each connection has a handle that charges its own account.
 #[derive(Debug)]
 pub struct ClientMemory {
     held: Arc<Budget>,
@@ -42,6 +45,7 @@ pub struct ClientMemory {
     /// Kafka's fetch sessions, whose excess counts as held too.
     pub(crate) sessions: Arc<Budget>,
     limits: Arc<LimitLog>,
+    account: Arc<Account>,
 }
 
 /// The memory of a frame that is arriving.
@@ -70,7 +74,29 @@ impl ClientMemory {
             sessions: Budget::new(fetched.limit()),
             fetched,
             limits,
+            account: Account::of_broker(),
         })
+    }
+
+    /// A handle with a new account.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_connection(&self) -> Arc<Self> {
+        Arc::new(Self {
+            held: Arc::clone(&self.held),
+            frames: Arc::clone(&self.frames),
+            fetched: Arc::clone(&self.fetched),
+            sessions: Arc::clone(&self.sessions),
+            limits: Arc::clone(&self.limits),
+            account: self.account.sibling(),
+        })
+    }
+
+    /// The account that this handle charges.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn account(&self) -> &Arc<Account> {
+        &self.account
     }
 
     /// What an idle connection costs.
@@ -95,9 +121,30 @@ impl ClientMemory {
     /// # Errors
     /// If the memory is used up.
     pub fn hold(&self, bytes: usize) -> Result<Reservation, Error> {
-        let mut memory = self.held.empty();
+        let mut memory = self.empty();
         self.resize(&mut memory, bytes)?;
         Ok(memory)
+    }
+
+    /// Like [`Self::hold`], for a new connection.
+    ///
+    /// # Errors
+    /// Well before the memory is low, so that the running connections keep their room.
+    #[doc(hidden)]
+    pub fn hold_connection(&self, bytes: usize) -> Result<Reservation, Error> {
+        let max = self.held.limit();
+        self.leave_free(bytes, max / LOW_DIVISOR + max / RUNNING_DIVISOR)?;
+        self.hold_stream(bytes)
+    }
+
+    /// Like [`Self::hold`], for a new stream.
+    ///
+    /// # Errors
+    /// Also if the client is restrained, and would leave the others too little.
+    #[doc(hidden)]
+    pub fn hold_stream(&self, bytes: usize) -> Result<Reservation, Error> {
+        self.leave_free(bytes, self.headroom())?;
+        self.hold(bytes)
     }
 
     /// Like [`Self::hold`], but administration may also use a reserve.
@@ -115,7 +162,9 @@ impl ClientMemory {
     /// Reserves `bytes` even beyond the limit, for work that another limit keeps small.
     #[must_use]
     pub fn hold_anyway(&self, bytes: usize) -> Reservation {
-        self.held.reserve_up_to(bytes, bytes)
+        let mut memory = self.empty();
+        memory.resize(bytes);
+        memory
     }
 
     /// Changes the size of a reservation from [`Self::hold`].
@@ -125,10 +174,11 @@ impl ClientMemory {
     pub fn resize(&self, memory: &mut Reservation, bytes: usize) -> Result<(), Error> {
         memory.shrink_to(bytes);
         let more = bytes - memory.bytes();
-        if more == 0 || (more <= self.free() && memory.grow(more)) {
+        // A restraint applies only to new connections and streams, so that the client's others go on.
+        if more == 0 || (more <= self.free() && memory.grow_to(more, self.held.limit())) {
             Ok(())
         } else {
-            Err(self.limits.refuse(Limit::ClientBytes))
+            Err(self.refuse())
         }
     }
 
@@ -143,9 +193,21 @@ impl ClientMemory {
         self.free() < self.held.limit() / LOW_DIVISOR
     }
 
+    /// Like [`Self::is_low`], for a caller that then waits. Another client may have to make room, and a
+    /// restrained one waits earlier.
+    pub(crate) fn must_wait(&self) -> bool {
+        let is_low = self.is_low() || self.free() < self.headroom();
+        if is_low {
+            self.note_lack();
+        }
+        is_low
+    }
+
     /// Waits for the memory of a frame of at most [`FRAME_BYTES_MAX`](super::FRAME_BYTES_MAX).
     pub fn frame(&self, bytes: u32) -> impl Future<Output = FrameMemory> + Send + use<> {
-        let held = if self.is_low() { None } else { self.held.reserve(bytes as usize) };
+        let mut held = self.empty();
+        let has_room = !self.must_wait() && held.grow_to(bytes as usize, self.held.limit());
+        let held = has_room.then_some(held);
         if held.is_none() && self.frames.available_permits() < bytes as usize {
             self.limits.report(Limit::ClientBytes, None);
         }
@@ -170,6 +232,30 @@ impl ClientMemory {
     #[must_use]
     pub fn limits(&self) -> &LimitLog {
         &self.limits
+    }
+
+    fn empty(&self) -> Reservation {
+        self.held.empty().charged_to(&self.account, Limit::ClientBytes)
+    }
+
+    /// What this connection must leave to other clients.
+    fn headroom(&self) -> usize {
+        let max = self.held.limit();
+        max - self.account.ceiling(Limit::ClientBytes, max)
+    }
+
+    fn leave_free(&self, bytes: usize, kept: usize) -> Result<(), Error> {
+        if self.free() >= bytes + kept { Ok(()) } else { Err(self.refuse()) }
+    }
+
+    fn refuse(&self) -> Error {
+        self.note_lack();
+        self.limits.refuse(Limit::ClientBytes)
+    }
+
+    /// Asks for a quarter of the memory, which is enough for new connections.
+    fn note_lack(&self) {
+        self.account.lacks(Limit::ClientBytes, (self.held.limit() / 4).saturating_sub(self.free()));
     }
 
     fn free(&self) -> usize {
@@ -203,7 +289,8 @@ mod tests {
     fn fetches_beyond_their_own_budget_count_as_held() {
         let fetched = Budget::new(100);
         let memory = ClientMemory::new(800, Arc::clone(&fetched), Arc::default());
-        let _responses = fetched.reserve_up_to(400, 400);
+        let mut responses = fetched.empty();
+        responses.resize(400);
         assert!(memory.hold(150).is_ok());
         assert!(memory.hold(151).unwrap_err().message.contains("limits.client_bytes"));
     }

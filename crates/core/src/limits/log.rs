@@ -27,6 +27,9 @@ struct Entry {
     count: u64,
     reached_at: Option<Instant>,
     warned_at: Option<Instant>,
+    /// The client that held the most when a request last did not fit.
+    holder: Option<String>,
+    named_at: Option<Instant>,
 }
 
 impl LimitLog {
@@ -64,21 +67,36 @@ impl LimitLog {
         );
     }
 
+    /// Notes the client that holds the most of `limit`, with the amount, if one stands out.
+    pub(crate) fn name_holder(&self, limit: Limit, holder: Option<String>) {
+        let mut entry = self.0[limit as usize].locked();
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL);
+        // A read that is only shrunk has not reached the limit.
+        if holder.is_some() && is_recent(entry.reached_at) && !is_recent(entry.named_at) {
+            entry.named_at = Some(Instant::now());
+            warn!(limit = limit.label(), holder, "this client holds the most of a limit");
+        }
+        entry.holder = holder;
+    }
+
     /// How often each limit was reached.
     pub(crate) fn counts(&self) -> impl Iterator<Item = (Limit, u64)> {
         Limit::ALL.iter().zip(&self.0).map(|(limit, entry)| (*limit, entry.locked().count))
     }
 
     /// One line for each limit that was reached recently. The details stay in the log, because the
-    /// reader may not be allowed to see the names in them.
+    /// reader may not be allowed to see the names of topics and groups.
     pub(crate) fn warnings(&self, broker: u32) -> Vec<String> {
         let line = |(limit, entry): (&Limit, &Mutex<Entry>)| {
-            let ago = entry.locked().reached_at?.elapsed();
+            let entry = entry.locked();
+            let ago = entry.reached_at?.elapsed();
+            let holder = entry.holder.as_ref();
             (ago < REPORTED_FOR).then(|| {
                 format!(
-                    "broker {broker} had too many {} {} s ago: {}",
+                    "broker {broker} had too many {} {} s ago{}: {}",
                     limit.subject(),
                     ago.as_secs(),
+                    holder.map_or(String::new(), |it| format!(" (the largest holder was {it})")),
                     limit.advice()
                 )
             })

@@ -9,6 +9,7 @@ pub(crate) mod budget;
 mod capacity;
 pub(crate) mod client_memory;
 mod deprecated;
+pub(crate) mod fair;
 mod log;
 mod memory;
 mod reference;

@@ -8,6 +8,7 @@ use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 
 use self::table::{Row, rows};
 use super::client_memory::{BUFFERED_CONNECTION_BYTES, CALL_BYTES, CONNECTION_BYTES};
+use super::fair::Sharing;
 use super::memory::{
     COMPACT_BYTES, FETCH_COPIES, IN_FLIGHT_COPIES, MEMORY_BASE, OPEN_FILES_BASE, decompressed_bytes,
 };
@@ -65,8 +66,27 @@ Traffic between brokers is not included, because clients have no access to the i
 All clients share `limits.client_bytes`. A gRPC or Kafka connection takes {}, any other {}, and TLS adds {}.
 A gRPC call or stream takes {}, and a subscription {} more. Data takes its size while it waits for the broker or for the client. A sixteenth is
 set aside for frames that are arriving. When the rest runs low, the broker stops reading ahead. When it is used up, the broker
-refuses everything but administration.
+refuses everything but administration. New connections are refused earlier, so that the running ones keep their room.
 
+## Fair shares
+
+A *client* is all connections of one user. Without a login, it is all connections with the same address and
+client id, apart from a number or a UUID at the id's end. So give each application its own user or id.
+
+A client that is alone may fill any limit. When another client then
+lacks room, the broker looks for holders that have more than twice as much, and at least a thirty-second of the whole:
+
+1. Such a holder may not take the last quarter of a memory limit, or the last thirty-second of a count, until the limit has been calm for a minute.
+2. If the other client still lacks room after a second, the broker closes as many of the largest holder's *stalled* connections
+   as it must. A stalled connection has released less than a quarter of its holdings in two seconds. One that
+   holds only its own cost is stalled if it has had no traffic but heartbeats.
+
+Meanwhile, a new connection or consumer waits up to five seconds for its place. A call that another broker has forwarded, and a message
+on its way into a queue's partition, count as the broker's own work, which is never limited this way.
+
+| Labels | How they are shared |
+|---|---|
+{}
 ## Open files
 
 A broker raises its limit of open files to the hard limit, and divides it. Client connections get
@@ -88,10 +108,33 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
         size(tidelog_tls::CONNECTION_BYTES as u64),
         size(CALL_BYTES as u64),
         size(SUBSCRIPTION_BYTES as u64),
+        sharing_rows(),
         OPEN_FILES_BASE + HTTP_CONNECTIONS_MAX as u64,
     )
     .expect("writing to a string cannot fail");
     page
+}
+
+fn sharing_rows() -> String {
+    let mut rows: Vec<(String, Vec<String>)> = Vec::new();
+    for limit in Limit::ALL {
+        let how = match limit.sharing() {
+            Sharing::Count | Sharing::Bytes => "Both steps".to_owned(),
+            Sharing::Passing => "Only the first step".to_owned(),
+            Sharing::ReadAhead => {
+                "What stalled connections hold, and a client with more than half, \
+                                   counts only against `limits.client_bytes`"
+                    .to_owned()
+            }
+            Sharing::Exempt(reason) => format!("First come, first served: {reason}"),
+        };
+        let label = format!("`{}`", limit.label());
+        match rows.iter_mut().find(|(known, _)| *known == how) {
+            Some((_, labels)) => labels.push(label),
+            None => rows.push((how, vec![label])),
+        }
+    }
+    rows.iter().map(|(how, labels)| format!("| {} | {how} |\n", labels.join(", "))).collect()
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.one(&m::FOLLOWER_FETCH_BYTES, c.follower_fetch_bytes.value());
     page.histogram(&m::FETCH_READ_SECONDS, &c.fetch_read_times);
     page.many(&m::FETCH_ERRORS, errors(&c.fetch_errors));
-    page.one(&m::FETCH_STREAMS, c.fetch_streams.value());
+    page.one(&m::FETCH_STREAMS, core.counts.of(crate::Limit::FetchStreams).used());
     page.one(&m::FETCHED_BYTES, core.fetched.used());
 
     core.kafka_counters().show(page, core.fetch_sessions());
@@ -39,13 +39,13 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.many(&m::BUILD_INFO, [([software.version(), software.commit()], 1)]);
     page.one(&m::READY, u8::from(core.not_ready().is_none()));
     page.one(&m::PANICS, crate::tasks::panics());
-    page.one(&m::CALLS, c.calls.value());
+    page.one(&m::CALLS, core.open_calls());
     page.many(
         &m::LIMIT_REACHED,
         core.limits.counts().map(|(limit, count)| ([limit.label()], count)),
     );
     page.one(&m::CLIENT_BYTES, core.client_memory().used());
-    page.one(&m::RECEIVE_BYTES, core.receive_budget().used());
+    page.one(&m::RECEIVE_BYTES, core.received.used());
     let replicas = core.running().map_or(0, |cluster| cluster.hosted.all().len() as u64);
     let most = limits::total_memory_bytes_max(&core.config) + replicas * limits::MEMORY_PER_REPLICA;
     page.one(&m::MEMORY_MAX, most);

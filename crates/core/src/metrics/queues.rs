@@ -6,13 +6,13 @@ use tidelog_types::queue::DropReason;
 use super::catalogue as m;
 use super::page::Page;
 use crate::core::Core;
-use crate::limits;
+use crate::{Limit, limits};
 
 type Value<'a> = &'a dyn Fn(&QueuePartition) -> f64;
 
 pub(super) fn show(page: &mut Page, core: &Core) {
     let queues = &core.queues;
-    page.one(&m::QUEUE_CONSUMERS, queues.consumers.value());
+    page.one(&m::QUEUE_CONSUMERS, core.counts.of(Limit::QueueConsumers).used());
     page.one(&m::QUEUE_DELIVERED, queues.delivered.value());
     page.one(&m::QUEUE_ACKED, queues.acked.value());
     page.one(&m::QUEUE_DEAD_LETTERED, queues.dead_lettered.value());

@@ -22,7 +22,7 @@ use super::{AppendError, Need, Serving, invalid_batch, serving};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::{BatchRules, Replica};
 use crate::request::task_failed;
-use crate::{Budget, Core, Limit, Reservation, limits};
+use crate::{Account, Core, Limit, Pool, Reservation, limits};
 
 /// The largest batch that an async worker decompresses itself, and its largest decompressed size.
 /// Handing such a batch to another thread would cost more than validating it.
@@ -69,6 +69,7 @@ impl Reserved {
     /// reserves memory for it.
     pub(crate) fn new(
         core: &Core,
+        account: &Arc<Account>,
         cluster: Arc<Cluster>,
         group: RaftGroupId,
         batch: Bytes,
@@ -116,8 +117,8 @@ impl Reserved {
         let producer =
             info.map(|info| ProducerIdentity::new(info.producer_id, info.producer_epoch));
         require_feature_level(&cluster, codec)?;
-        let reserve = |budget: &Arc<Budget>, limit| {
-            budget.reserve(batch.len()).ok_or_else(|| {
+        let reserve = |pool: &Pool, limit| {
+            pool.reserve(account, batch.len()).ok_or_else(|| {
                 core.counters.produce_throttled.add(1);
                 core.limits.refuse(limit)
             })

@@ -168,7 +168,15 @@ pub(crate) async fn append(
     writer: Writer,
     deadline: Instant,
 ) -> Result<Offset, Error> {
-    let reserved = Reserved::new(core, Arc::clone(cluster), group, batch, writer, deadline)?;
+    let reserved = Reserved::new(
+        core,
+        core.client_memory().account(),
+        Arc::clone(cluster),
+        group,
+        batch,
+        writer,
+        deadline,
+    )?;
     let expected = reserved.base_offset;
     let batch = reserved.validate(core).await?;
     let ack = QueuedBatch::enqueue(core, reserved, batch, None)?.outcome(core).await?;

@@ -34,6 +34,7 @@ pub(crate) async fn append_mirrored(
             let bytes = batch.as_bytes().clone();
             let reserved = Reserved::new(
                 core,
+                core.client_memory().account(),
                 Arc::clone(cluster),
                 group,
                 bytes,

@@ -41,7 +41,15 @@ impl Admission {
             transaction.map(|transaction| transaction.authorize(session)).transpose()?;
         let is_transactional = transaction.is_some();
         let writer = Writer::Producer { is_broker: session.is_broker(), is_transactional };
-        let reserved = Reserved::new(&session.core, cluster, group, batch, writer, deadline)?;
+        let reserved = Reserved::new(
+            &session.core,
+            session.account(),
+            cluster,
+            group,
+            batch,
+            writer,
+            deadline,
+        )?;
         Ok(Self { reserved, transaction })
     }
 

@@ -30,7 +30,7 @@ pub(crate) mod relay;
 pub(crate) mod rights;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 pub use tidelog_state::metadata::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch};
 pub use tidelog_state::queue::{
@@ -52,7 +52,7 @@ pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};
 pub use self::relay::receive::ReceiveOptions;
 use crate::Error;
-use crate::counters::{Counter, Gauge};
+use crate::counters::Counter;
 pub use crate::partition::headers::{ROUTING_KEY, header, set_header, text_header};
 use crate::tasks::Mailboxes;
 
@@ -67,7 +67,6 @@ pub(crate) struct QueueRuntime {
     owners: Mutex<BTreeSet<u64>>,
     pub(crate) progress: leader::ProgressBoard,
     pub(crate) share_members: share_groups::Members,
-    pub(crate) consumers: Arc<Gauge>,
     pub(crate) delivered: Counter,
     pub(crate) acked: Counter,
     pub(crate) dead_lettered: Counter,

@@ -22,6 +22,7 @@ use super::quotas::ConnectionSlot;
 use crate::auth::{Operation, Resource};
 use crate::clients::{Clients, Connection};
 use crate::config::{AuthorizationMode, CertificatePrincipal};
+use crate::{ClientMemory, Limit};
 use crate::{Core, Endpoint, Error, PeerCertificate, Session};
 
 /// How a client is connected.
@@ -48,6 +49,17 @@ pub struct Authenticator {
     cached: Mutex<Option<(Option<TokenHash>, Arc<Login>)>>,
     slot: Mutex<ConnectionSlot>,
     connection: Option<Arc<Connection>>,
+    probation: Option<Arc<dyn Probation>>,
+}
+
+/// The place of a connection that was accepted beyond a limit, to learn whose it is.
+#[doc(hidden)]
+pub trait Probation: std::fmt::Debug + Send + Sync {
+    /// Gives the connection a regular place, unless it has one.
+    ///
+    /// # Errors
+    /// If there is no room for it.
+    fn admit(&self) -> Result<(), Error>;
 }
 
 /// Why a login did not succeed.
@@ -103,6 +115,7 @@ impl Authenticator {
             cached,
             slot,
             connection: None,
+            probation: None,
         }
     }
 
@@ -123,11 +136,38 @@ impl Authenticator {
     /// Lets operators list and close the connection, until the returned socket is dropped.
     #[must_use]
     pub fn register(&mut self, io: BoxedIo, peer: Option<SocketAddr>) -> BoxedIo {
+        self.register_with(io, peer, self.core.client_memory().for_connection(), None)
+    }
+
+    /// Like [`Self::register`], for a connection that has its `memory` already. With `probation`, a login
+    /// succeeds only once the connection has a regular place.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn register_with(
+        &mut self,
+        io: BoxedIo,
+        peer: Option<SocketAddr>,
+        memory: Arc<ClientMemory>,
+        probation: Option<Arc<dyn Probation>>,
+    ) -> BoxedIo {
         let listener = crate::ListenerId::new(self.listener, self.network.clone());
-        let (connection, io) =
-            Clients::register(&self.core, &listener, peer, self.transport.tls.is_some(), io);
-        self.connection = Some(connection);
+        let (connection, io) = Clients::register(
+            &self.core,
+            &listener,
+            peer,
+            self.transport.tls.is_some(),
+            memory,
+            io,
+        );
+        (self.connection, self.probation) = (Some(connection), probation);
         io
+    }
+
+    /// The memory that is charged to this connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn client_memory(&self) -> &Arc<ClientMemory> {
+        self.connection.as_ref().map_or(self.core.client_memory(), |it| it.memory())
     }
 
     /// Whether the client would be rejected unless it sends credentials.
@@ -337,7 +377,7 @@ impl Authenticator {
             Err(failure) => return Err(self.fail(failure).await),
         };
         if self.core.authorization() == AuthorizationMode::Off {
-            return Ok(self.session(Arc::new(Login::anonymous()), client_id));
+            return self.admit(self.session(Arc::new(Login::anonymous()), client_id)).await;
         }
         login.is_admin = is_admin(&self.core.config.security, &login.principal, &login.groups);
         if !login.is_admin {
@@ -346,7 +386,16 @@ impl Authenticator {
             }
             login.usage = Some(self.slot.locked().take_for(&self.core, login.user())?);
         }
-        Ok(self.session(Arc::new(login), client_id))
+        self.admit(self.session(Arc::new(login), client_id)).await
+    }
+
+    /// Waits for the place of a connection on probation.
+    async fn admit(&self, session: Session) -> Result<Session, Error> {
+        if let Some(probation) = &self.probation {
+            let limits = [Limit::Connections, Limit::ClientBytes];
+            session.account().wait_for_room(&limits, || probation.admit()).await?;
+        }
+        Ok(session)
     }
 
     /// Records a failed login, and returns its error after a delay.

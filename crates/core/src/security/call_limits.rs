@@ -33,7 +33,7 @@ impl Session {
     pub(crate) fn admit_subscription(&self) -> Result<CallPermit, Error> {
         Ok((
             self.admit(Class::Subscription)?,
-            self.core.client_memory().hold(limits::SUBSCRIPTION_BYTES)?,
+            self.client_memory().hold(limits::SUBSCRIPTION_BYTES)?,
         ))
     }
 
@@ -42,30 +42,24 @@ impl Session {
         let encoded: usize = records.iter().map(Message::encoded_len).sum();
         Ok((
             self.admit(Class::Records)?,
-            self.core.client_memory().hold(size_of_val(records) + 2 * encoded)?,
+            self.client_memory().hold(size_of_val(records) + 2 * encoded)?,
         ))
     }
 
     /// Counts a call as running, or rejects it if its class is at its limit.
     pub(crate) fn admit(&self, class: Class) -> Result<GaugeGuard, Error> {
-        let (counters, streams_max) =
-            (&self.core.counters, self.core.config.limits.fetch_streams as usize);
-        let (gauge, max, limit) = match class {
-            Class::Admin => (&counters.admin_calls, limits::ADMIN_CALLS_MAX, Limit::AdminCalls),
-            Class::Scrub => (&counters.scrub_calls, limits::SCRUB_CALLS_MAX, Limit::Scrubs),
-            Class::Group => (&counters.group_calls, limits::GROUP_CALLS_MAX, Limit::GroupCalls),
-            Class::Subscription => {
-                (&counters.subscriptions, limits::SUBSCRIPTIONS_MAX, Limit::Subscriptions)
-            }
-            Class::Records => {
-                (&counters.records_calls, limits::RECORDS_CALLS_MAX, Limit::RecordsCalls)
-            }
-            Class::Keys => (&counters.key_calls, limits::KEY_CALLS_MAX, Limit::KeyCalls),
-            Class::GroupWait => (&counters.group_waits, limits::GROUP_WAITS_MAX, Limit::GroupWaits),
-            Class::Trace => (&counters.trace_calls, limits::TRACE_CALLS_MAX, Limit::TraceCalls),
-            Class::Schema => (&counters.schema_calls, limits::SCHEMA_CALLS_MAX, Limit::SchemaCalls),
-            Class::Reader => (&counters.fetch_streams, streams_max, Limit::FetchStreams),
+        let limit = match class {
+            Class::Admin => Limit::AdminCalls,
+            Class::Scrub => Limit::Scrubs,
+            Class::Group => Limit::GroupCalls,
+            Class::Subscription => Limit::Subscriptions,
+            Class::Records => Limit::RecordsCalls,
+            Class::Keys => Limit::KeyCalls,
+            Class::GroupWait => Limit::GroupWaits,
+            Class::Trace => Limit::TraceCalls,
+            Class::Schema => Limit::SchemaCalls,
+            Class::Reader => Limit::FetchStreams,
         };
-        gauge.admit(max).ok_or_else(|| self.core.limits.refuse(limit))
+        self.core.count(self.account(), limit)
     }
 }

@@ -47,7 +47,7 @@ use tidelog_state::metadata::SecurityTables;
 use tokio::sync::watch;
 
 use self::audit::Audit;
-pub use self::authenticator::{Authenticator, Transport};
+pub use self::authenticator::{Authenticator, Probation, Transport};
 use self::denials::Denials;
 use self::oidc::Oidc;
 pub use self::passwords::ScramExchange;

@@ -4937,6 +4937,18 @@ pub struct ClientConnection {
     /// Up to 32 groups and queues that it has consumed from in the last 75 seconds.
     #[prost(message, repeated, tag = "11")]
     pub consumers: ::prost::alloc::vec::Vec<ConnectionConsumer>,
+    /// The broker's memory that the connection holds.
+    #[prost(uint64, tag = "12")]
+    pub held_bytes: u64,
+    /// Its running gRPC and HTTP calls, including streams, or its AMQP consumers.
+    #[prost(uint32, tag = "13")]
+    pub open_calls: u32,
+    /// The rate of bytes from the client, over the last interval of five seconds.
+    #[prost(uint64, tag = "14")]
+    pub received_bytes_per_second: u64,
+    /// The same for the bytes to the client.
+    #[prost(uint64, tag = "15")]
+    pub sent_bytes_per_second: u64,
 }
 /// ConnectionConsumer is a member of a consumer group, or a worker of a queue.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -40,6 +40,8 @@ pub(super) struct Context {
     /// The pending publishes and commits, and the results that their channels have not seen yet.
     pub(super) publishes: FuturesUnordered<BoxFuture<'static, Published>>,
     pub(super) published: Vec<Published>,
+    /// The memory that is charged to this connection.
+    pub(super) memory: Arc<tidelog_core::ClientMemory>,
     /// The part of the broker's receive budget that this connection may hold.
     receive_share: Arc<Budget>,
     transaction_budgets: TransactionBudgets,
@@ -79,6 +81,7 @@ impl Context {
             outbox: Arc::clone(outbox),
             publishes: FuturesUnordered::new(),
             published: Vec::new(),
+            memory: Arc::clone(opened.session.client_memory()),
             receive_share: Budget::new(core.config().limits.receive_bytes.0 as usize / 2),
             transaction_budgets: transaction_memory.budgets_of(&opened.session.caller().principal),
             scope: QualifiedName::new(&opened.namespace, ""),

@@ -113,7 +113,7 @@ impl Channel {
                 )));
             }
             (Some(content @ None), Payload::Header(bytes, properties)) => {
-                let of_broker = cx.core.receive_budget().empty();
+                let of_broker = cx.core.receive_memory(cx.memory.account());
                 let mut memory = Memory { of_broker, of_connection: cx.receive_share.empty() };
                 reserve(cx, &mut memory, properties.len()).await?;
                 // Copy the properties, or they would keep the whole read buffer in memory.

@@ -49,7 +49,7 @@ impl Transaction {
         message.check()?;
         let overhead_bytes = message.overhead_bytes();
         let bytes = message.content_bytes() + overhead_bytes;
-        let mut of_broker = cx.transaction_budgets.of_broker.empty();
+        let mut of_broker = cx.transaction_budgets.of_broker.empty(cx.memory.account());
         let mut of_user = cx.transaction_budgets.of_user.empty();
         grow_share(cx, &mut of_connection, overhead_bytes, SHARE_EXCEEDED).await?;
         grow_share(cx, &mut of_broker, bytes, BROKER_EXCEEDED).await?;

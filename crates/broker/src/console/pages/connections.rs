@@ -108,6 +108,9 @@ fn row(connection: &ClientConnection) -> Value {
         "address": connection.address, "tls": connection.tls, "opened": connection.opened_time_ms,
         "principal": connection.principal, "client": connection.client_id,
         "received": connection.received_bytes, "sent": connection.sent_bytes,
+        "received_rate": connection.received_bytes_per_second,
+        "sent_rate": connection.sent_bytes_per_second,
+        "held": connection.held_bytes, "calls": connection.open_calls,
         "consumers": Vec::from_iter(consumers),
     })
 }

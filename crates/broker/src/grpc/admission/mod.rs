@@ -20,9 +20,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use hyper::body::Body as HttpBody;
-use tidelog_core::{
-    Budget, ClientMemory, Core, Error, GaugeGuard, Limit, Reservation, Session, limits,
-};
+use tidelog_core::{ClientMemory, Core, Error, GaugeGuard, Limit, Reservation, Session, limits};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -94,13 +92,13 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (permit, received) = match admit(&self.core, &request) {
+        let method = request.uri().path().rsplit('/').next().unwrap_or_default();
+        let streams = STREAMS.contains(&method);
+        let (permit, received, shared) = match admit(&self.core, &request, streams) {
             Ok(admitted) => admitted,
             Err(error) => return Box::pin(async move { Ok(Status::from(error).into_http()) }),
         };
-        let method = request.uri().path().rsplit('/').next().unwrap_or_default();
-        let streams = STREAMS.contains(&method);
-        let memory = (!streams).then(|| received.empty());
+        let memory = (!streams).then(|| received.sibling());
         let lists = ListGuard::new(request.uri().path());
         let request = request.map(|body| {
             Body::new(RequestBody::new(
@@ -112,7 +110,6 @@ where
             ))
         });
         let response = self.inner.call(request);
-        let shared = Arc::clone(self.core.client_memory());
         Box::pin(async move {
             let mut response = response.await?;
             // Don't wrap an empty body. A call that fails before its first response sends its
@@ -141,26 +138,37 @@ struct Permit {
     _memory: Reservation,
 }
 
-/// Admits a call, and returns the budget for its messages too.
-fn admit(core: &Core, request: &Request<Body>) -> Result<(Permit, Arc<Budget>), Error> {
+/// Admits a call. Also returns an empty reservation for its messages, and its connection's memory.
+fn admit(
+    core: &Core,
+    request: &Request<Body>,
+    streams: bool,
+) -> Result<(Permit, Reservation, Arc<ClientMemory>), Error> {
     let Some(Remote::Client(client)) = request.extensions().get() else {
         unreachable!("the client listener accepts only clients");
     };
     let method = request.uri().path().strip_prefix("/tidelog.v1.");
     let is_administration = method
         .is_some_and(|method| !OF_APPLICATIONS.iter().any(|prefix| method.starts_with(prefix)));
-    let (_count, budget) = match request.extensions().get::<Session>() {
-        None => core.admit_open_call()?,
-        Some(_) if is_administration => (core.admit_admin_call()?, core.receive_budget()),
+    let (memory, account) = (client.slot.memory(), client.slot.memory().account());
+    let (_count, received) = match request.extensions().get::<Session>() {
+        None => core.count_open_call(account)?,
+        Some(_) if is_administration => {
+            (core.count_admin_call(account)?, core.receive_memory(account))
+        }
         Some(_) => {
             client.slot.admit_application()?;
-            (core.admit_call()?, core.receive_budget())
+            (core.count(account, Limit::Calls)?, core.receive_memory(account))
         }
     };
     let bytes = ClientMemory::call_bytes(
         request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum(),
     );
-    let _memory = core.client_memory().hold_for(bytes, is_administration)?;
+    let _memory = if streams {
+        memory.hold_stream(bytes)
+    } else {
+        memory.hold_for(bytes, is_administration)
+    }?;
     if Arc::strong_count(&client.calls) >= limits::STREAMS_PER_CONNECTION_MAX as usize {
         core.limits().report(Limit::CallsPerConnection, None);
     }
@@ -171,6 +179,7 @@ fn admit(core: &Core, request: &Request<Body>) -> Result<(Permit, Arc<Budget>), 
             _count_of_connection: Arc::clone(&client.calls),
             _memory,
         },
-        Arc::clone(budget),
+        received,
+        Arc::clone(memory),
     ))
 }

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame};
-use tidelog_core::{Budget, Error, Limit, LimitLog, Reservation, limits};
+use tidelog_core::{Error, Limit, LimitLog, Reservation, limits};
 use tidelog_proto::framing::HEAD_BYTES;
 use tidelog_types::ErrorCode;
 use tokio::time::{Sleep, sleep};
@@ -32,12 +32,11 @@ pub(super) struct RequestBody {
 impl RequestBody {
     pub(super) fn new(
         body: Body,
-        budget: Arc<Budget>,
+        memory: Reservation,
         streams: bool,
         lists: ListGuard,
         limits: Arc<LimitLog>,
     ) -> Self {
-        let memory = budget.empty();
         Self {
             body,
             streams,

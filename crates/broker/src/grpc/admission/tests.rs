@@ -8,6 +8,8 @@ use tidelog_proto::framing::HEAD_BYTES;
 use tidelog_types::ErrorCode;
 
 use super::response::CHUNK_BYTES_MAX;
+use tidelog_core::Budget;
+
 use super::*;
 
 /// A body that yields these chunks and then stays pending.
@@ -39,7 +41,7 @@ fn request_body(pieces: &[&[u8]], budget: &Arc<Budget>) -> RequestBody {
     let pieces = pieces.iter().map(|piece| piece.to_vec()).collect();
     RequestBody::new(
         Body::new(Pieces(pieces)),
-        Arc::clone(budget),
+        budget.empty(),
         true,
         ListGuard::new(""),
         Arc::default(),
@@ -82,7 +84,7 @@ async fn unary_request_holds_memory_until_it_ends_or_times_out() {
     let budget = Budget::new(100);
     let mut body = RequestBody::new(
         Body::new(Pieces([message(20)].into())),
-        Arc::clone(&budget),
+        budget.empty(),
         false,
         ListGuard::new(""),
         Arc::default(),

@@ -97,7 +97,7 @@ impl Poll {
     /// Reads the available batches from each partition, in turn. Only the first batch of
     /// the response may exceed a size limit, so that the consumer always makes progress (KIP-74).
     async fn read(&mut self, cx: &Context) {
-        self.bytes_max = self.bytes_max.min(cx.core.fetch_share());
+        self.bytes_max = cx.session.fetch_share(self.bytes_max);
         for slot in self.slots.iter_mut().filter(|slot| slot.read_replica.is_none()) {
             while let Ok(reader) = &mut slot.reader {
                 let response_left = self.bytes_max.saturating_sub(self.bytes);

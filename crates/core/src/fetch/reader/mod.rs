@@ -319,7 +319,8 @@ impl Reader {
     /// # Errors
     /// As for [`Reader::read`].
     pub async fn read_within(&mut self, bytes_max: usize) -> Result<Option<Fetched>, Error> {
-        let bytes_max = if self.session.core.fetched.is_exhausted() { 0 } else { bytes_max };
+        let is_exhausted = self.session.core.fetched.is_exhausted_for(self.session.account());
+        let bytes_max = if is_exhausted { 0 } else { bytes_max };
         self.read_between(0, bytes_max, bytes_max).await
     }
 
@@ -367,7 +368,7 @@ impl Reader {
     /// A read beyond the fetch budget takes the clients' shared memory, and waits while that is low.
     fn out_of_memory_until(&self) -> Option<Instant> {
         let core = &self.session.core;
-        if !core.fetched.is_exhausted() || !core.client_memory().is_low() {
+        if !core.fetched.budget().is_exhausted() || !self.session.client_memory().must_wait() {
             return None;
         }
         core.limits.report(Limit::FetchBytes, None);
@@ -386,7 +387,7 @@ impl Reader {
         bytes_max: usize,
     ) -> Result<(Fetched, Offset), Error> {
         let core = &self.session.core;
-        let memory = core.fetched.reserve_up_to(bytes_max, READ_BYTES_MIN);
+        let memory = core.fetched.reserve_up_to(self.session.account(), bytes_max, READ_BYTES_MIN);
         let read = self.log.read(core, self.next, memory.bytes()).await;
         if self.is_short_lived {
             self.replica.read_pause.send_replace(self.log.pause);

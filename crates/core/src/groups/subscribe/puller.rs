@@ -220,7 +220,12 @@ impl Source {
     }
 
     fn memory(&self, bytes: usize) -> Reservation {
-        self.session.core.subscribed.reserve_up_to(bytes, limits::SUBSCRIBE_CHUNK_BYTES_MIN)
+        let (core, least) = (&self.session.core, limits::SUBSCRIBE_CHUNK_BYTES_MIN);
+        let memory = core.subscribed.reserve_up_to(self.session.account(), bytes, least);
+        if memory.bytes() < bytes.min(limits::SUBSCRIBE_CHUNK_BYTES_MAX) {
+            core.limits.report(crate::Limit::SubscribeBytes, None);
+        }
+        memory
     }
 
     /// Reads one chunk, retrying after retriable errors.

@@ -87,11 +87,8 @@ impl QueueHandle {
         Box::pin(async move {
             self.authorize(Access::Work)?;
             let core = &self.target.core;
-            let _counted = core
-                .queues
-                .consumers
-                .admit(limits::QUEUE_CONSUMERS_MAX)
-                .ok_or_else(|| core.limits.refuse(Limit::QueueConsumers))?;
+            let (account, limit) = (self.queues.session.account(), Limit::QueueConsumers);
+            let _counted = account.wait_for_room(&[limit], || core.count(account, limit)).await?;
             // Ids sort by age, so that a new leader restores the order of the consumers.
             let id = (core.now().0.cast_unsigned() << 20 | (core.env.node.entropy)() >> 44).max(1);
             let running = Running { handle: self.clone(), id, holder, options, events, _counted };
@@ -152,6 +149,13 @@ impl Running {
             for credit in &self.options.credits {
                 options.records_max = options.records_max.min(credit.available().await);
             }
+            // As for a fetch, records beyond the budget would take the clients' shared memory.
+            let core = &self.handle.target.core;
+            let memory = self.handle.queues.session.client_memory();
+            while core.fetched.budget().is_exhausted() && memory.must_wait() {
+                core.limits.report(Limit::ClientBytes, None);
+                sleep(limits::RETRY_AFTER).await;
+            }
             match self.handle.receive_unlimited(options).await {
                 Ok(deliveries) if deliveries.is_empty() => {}
                 Ok(deliveries) => self.send(Ok(self.hold(deliveries))).await,
@@ -176,7 +180,8 @@ impl Running {
     }
 
     async fn send(&self, records: Result<Vec<(QueueDelivery, Held)>, Error>) {
-        let mut _memory = self.handle.target.core.fetched.empty();
+        let mut _memory =
+            self.handle.target.core.fetched.empty(self.handle.queues.session.account());
         _memory.resize(records.iter().flatten().map(|(delivery, _)| delivery.encoded_len()).sum());
         // If the connection has ended, this consumer is about to be cancelled.
         drop(self.events.send(ConsumerEvent { tag: self.options.tag, records, _memory }).await);

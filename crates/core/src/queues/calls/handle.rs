@@ -47,7 +47,13 @@ impl QueueHandle {
         let topic = cluster.machine().topic(queue.topic).map(|topic| topic.name.clone());
         let topic = topic
             .ok_or_else(|| Error::new(ErrorCode::ResourceNotFound, "the queue was deleted"))?;
-        let target = Target { core, cluster, queue: Arc::clone(queue), partition: 0 };
+        let target = Target {
+            core,
+            cluster,
+            queue: Arc::clone(queue),
+            partition: 0,
+            account: Arc::clone(queues.session.account()),
+        };
         Ok(Self { queues: queues.clone(), target, topic })
     }
 

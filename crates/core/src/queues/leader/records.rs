@@ -159,7 +159,11 @@ impl Records {
     }
 
     fn evict(&mut self, cx: &Context) {
-        let room = if cx.core.fetched.is_exhausted() { 0 } else { CACHE_BYTES_MAX };
+        let room = if cx.core.fetched.is_exhausted_for(cx.core.client_memory().account()) {
+            0
+        } else {
+            CACHE_BYTES_MAX
+        };
         let sizes = self.chunks.iter().skip(1).take(CHUNKS_MAX).scan(0, |sum, chunk| {
             *sum += chunk.memory.bytes();
             Some(*sum)
@@ -192,7 +196,7 @@ impl Records {
         let hidden = batches.extract_if(.., |batch| !is_visible(batch, &aborted));
         let blanks = hidden.map(|batch| batch.base_offset()..batch.next_offset()).collect();
         let (records, end) = self.decode(cx, batches, start..end).await?;
-        let mut memory = cx.core.fetched.empty();
+        let mut memory = cx.core.fetched.empty(cx.core.client_memory().account());
         memory.resize(records.iter().map(Stored::memory_bytes).sum());
         Ok(Some(Chunk { start, end, records, blanks, memory }))
     }

@@ -41,6 +41,8 @@ pub(crate) struct Target {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) partition: u32,
+    /// The account of the caller.
+    pub(crate) account: Arc<crate::Account>,
 }
 
 impl Target {

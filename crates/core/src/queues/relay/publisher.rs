@@ -74,6 +74,7 @@ pub(crate) async fn publish(
         return ready(Err(deleted())).boxed();
     };
     let target = Target {
+        account: Arc::clone(core.client_memory().account()),
         core: Arc::clone(core),
         cluster: Arc::clone(cluster),
         queue: Arc::clone(queue),

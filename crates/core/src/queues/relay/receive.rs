@@ -131,7 +131,7 @@ async fn lease(
 ) -> Result<Vec<QueueDelivery>, Error> {
     let id = options.attempt.unwrap_or_else(|| (target.core.env.node.entropy)());
     let wanted = options.bytes_max.unwrap_or(usize::MAX).min(RESPONSE_BYTES_MAX);
-    let room = target.core.fetched.reserve_up_to(wanted, RESPONSE_BYTES_MIN).bytes();
+    let room = target.core.fetched.share(&target.account, wanted, RESPONSE_BYTES_MIN);
     let request = LeaseOperation {
         lease: id,
         max_records: options.records_max.max(1) as u32,

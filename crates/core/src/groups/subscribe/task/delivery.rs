@@ -61,7 +61,8 @@ impl Subscriber {
                 let held = self.held.get_mut(&name).expect("it was just found");
                 let (records, bytes) = held.send(most, limits::SUBSCRIBE_CHUNK_BYTES_MAX);
                 let granted_epoch = held.granted;
-                let memory = self.session.core.subscribed.reserve_up_to(bytes, bytes);
+                let memory =
+                    self.session.core.subscribed.reserve_anyway(self.session.account(), bytes);
                 self.credit -= records.len() as u32;
                 self.outstanding += records.len();
                 let (topic, partition) = name.clone();

@@ -106,7 +106,8 @@ pub(super) fn rows() -> Vec<Row> {
             "bytes read for subscriptions but not sent yet",
             size(SUBSCRIBE_BYTES_MAX),
             "smaller responses",
-        ),
+        )
+        .reported(Limit::SubscribeBytes),
         row(
             "partition reads that one subscription has buffered but not sent",
             SUBSCRIPTION_CHUNKS_MAX.to_string(),

@@ -45,7 +45,7 @@ pub(super) fn rows() -> Vec<Row> {
         )
         .reported(Limit::Connections),
         row(
-            "further connections, only for administration and the console",
+            "further connections, for administration, the console and clients that wait for [room](#fair-shares)",
             format!("{RESERVED_CONNECTIONS_MAX}, at most an eighth of the open files"),
             "an application's is closed, or else the oldest",
         ),

@@ -1,0 +1,116 @@
+//! Admits the calls of all protocols, and reserves the memory for their messages.
+
+use std::sync::Arc;
+
+use crate::config::AuthorizationMode;
+use crate::{
+    Account, Budget, Core, Error, GaugeGuard, Limit, READ_BYTES_MIN, Reservation, Session, limits,
+};
+
+#[doc(hidden)]
+impl Core {
+    /// An empty reservation in the budget for partially received requests and large unsent responses.
+    #[must_use]
+    pub fn receive_memory(&self, account: &Arc<Account>) -> Reservation {
+        self.received.empty(account)
+    }
+
+    /// Counts a call, stream or consumer against `limit`.
+    ///
+    /// # Errors
+    /// If there is no room for it.
+    pub fn count(&self, account: &Arc<Account>, limit: Limit) -> Result<GaugeGuard, Error> {
+        let counted = self.counts.of(limit).reserve(account, 1);
+        counted.map(GaugeGuard::of_pool).ok_or_else(|| self.limits.refuse(limit))
+    }
+
+    /// Counts a call of administration, which has a reserve beyond `limits.calls`.
+    ///
+    /// # Errors
+    /// If the reserve is used up too.
+    pub fn count_admin_call(&self, account: &Arc<Account>) -> Result<GaugeGuard, Error> {
+        let max = self.config.limits.calls as usize + limits::RESERVED_CALLS_MAX;
+        let mut counted = self.counts.of(Limit::Calls).empty(account);
+        match counted.grow_to(1, max) {
+            true => Ok(GaugeGuard::of_pool(counted)),
+            false => Err(self.limits.refuse(Limit::Calls)),
+        }
+    }
+
+    /// Counts a call that needs no credentials, and returns an empty reservation for its messages. While
+    /// ACLs are enforced, these calls have their own limits, so that they cannot crowd out the
+    /// authenticated clients.
+    ///
+    /// # Errors
+    /// If too many are open already.
+    pub fn count_open_call(
+        &self,
+        account: &Arc<Account>,
+    ) -> Result<(GaugeGuard, Reservation), Error> {
+        if self.authorization() != AuthorizationMode::Enforce {
+            return Ok((self.count(account, Limit::Calls)?, self.receive_memory(account)));
+        }
+        let permit = self.security.open_calls.admit(limits::OPEN_CALLS_MAX);
+        let permit = permit.ok_or_else(|| self.limits.refuse(Limit::OpenCalls))?;
+        Ok((permit, self.open_calls_received.empty()))
+    }
+}
+
+#[doc(hidden)]
+impl Session {
+    /// How much of `wanted` one fetch response should have now, so that slow consumers leave memory for
+    /// the others.
+    #[must_use]
+    pub fn fetch_share(&self, wanted: usize) -> usize {
+        self.core.fetched.share(self.account(), wanted, READ_BYTES_MIN)
+    }
+}
+
+impl Core {
+    /// The number of calls that are open.
+    pub fn open_calls(&self) -> u64 {
+        self.counts.of(Limit::Calls).used() as u64
+    }
+
+    /// The memory budget for partially received requests and large unsent responses.
+    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
+    pub const fn receive_budget(&self) -> &Arc<Budget> {
+        self.received.budget()
+    }
+
+    /// The most bytes that one fetch response should have now.
+    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
+    pub fn fetch_share(&self) -> usize {
+        self.fetched.share(self.client_memory().account(), usize::MAX, READ_BYTES_MIN)
+    }
+
+    /// Counts a client's call or stream as open.
+    ///
+    /// # Errors
+    /// If `limits.calls` are open already.
+    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
+    pub fn admit_call(&self) -> Result<GaugeGuard, Error> {
+        self.count(self.client_memory().account(), Limit::Calls)
+    }
+
+    /// Like [`Core::admit_call`], with a reserve for administration.
+    ///
+    /// # Errors
+    /// If the reserve is used up too.
+    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
+    pub fn admit_admin_call(&self) -> Result<GaugeGuard, Error> {
+        self.count_admin_call(self.client_memory().account())
+    }
+
+    /// Like [`Core::admit_call`], for a call that needs no credentials. Also returns the budget for the
+    /// call's memory.
+    ///
+    /// # Errors
+    /// If too many are open already.
+    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
+    pub fn admit_open_call(&self) -> Result<(GaugeGuard, &Arc<Budget>), Error> {
+        let (permit, _) = self.count_open_call(self.client_memory().account())?;
+        let has_own = self.authorization() == AuthorizationMode::Enforce;
+        Ok((permit, if has_own { &self.open_calls_received } else { self.received.budget() }))
+    }
+}
