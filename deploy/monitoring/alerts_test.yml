@@ -126,7 +126,17 @@ tests:
         values: "1x10"
       - series: 'tidelog_queue_misplaced_records{job="tidelog",instance="a:8071",queue="emails",partition="0"}'
         values: "0+2x10"
+      - series: 'tidelog_queue_missed_messages_total{job="tidelog",instance="a:8071"}'
+        values: "0 0 10x8"
     alert_rule_test:
+      - eval_time: 5m
+        alertname: TidelogQueueMessagesMissed
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
+            exp_annotations:
+              summary: "a:8071 has not routed messages to a queue, because the route was suspended"
+              act: "Run tidelog cluster health for the queue's name. Restore the rights of the route's user, and publish the messages again."
+              runbook: docs/runbook.md#a-queue-is-stuck-or-loses-records
       - eval_time: 5m
         alertname: TidelogQueueRecordsDropped
         exp_alerts:

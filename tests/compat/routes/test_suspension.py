@@ -1,5 +1,8 @@
 """A route works only while its user may read its source and write its destination."""
 
+import re
+from urllib.request import Request, urlopen
+
 import pytest
 from harness.amqp import closes
 from harness.marks import slow_except
@@ -53,6 +56,10 @@ def test_a_suspended_binding_leaves_its_message_to_the_alternate(broker, admin, 
     assert admin.publish(topology.front, "key", "after")
     assert broker.values(name) == ["before"]
     assert broker.values(topology.sink) == ["after"]
+    assert f'"{name}" has missed 1 message' in admin.run("cluster health", check=False).stdout
+    login = {"authorization": f"Bearer {admin.token}"}
+    metrics = urlopen(Request(f"http://{broker.address('http')}/metrics", headers=login)).read()
+    assert re.search(rf'missed_messages{{.*queue="{name}"}} 1\n', metrics.decode())
 
 
 def test_a_commit_fails_if_its_binding_was_suspended_since(broker, admin, app, topology):

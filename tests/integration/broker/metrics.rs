@@ -205,6 +205,8 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     assert!(documented.remove("tidelog_sqs_requests_total"));
     // This one has a sample only during a transaction. The end-to-end tests check it.
     assert!(documented.remove("tidelog_partition_open_transaction_seconds"));
+    // This one has a sample only after a route was suspended. `tests/compat/routes` checks it.
+    assert!(documented.remove("tidelog_queue_missed_messages"));
     // These have a sample for each queue. The end-to-end tests check them.
     documented.retain(|name| {
         !(name.starts_with("tidelog_queue_")

@@ -101,6 +101,8 @@ families! {
         QUEUE_TRIMMED: Counter "tidelog_queue_trimmed_records_total" [], "Unfinished records that retention, a trim or compaction has deleted.";
         QUEUE_DROPPED: Counter "tidelog_queue_dropped_records_total" ["reason"], "Records that queues have given up on this broker's partitions, without an ack or a dead letter.";
         QUEUE_UNROUTABLE: Counter "tidelog_queue_unroutable_messages_total" [], "AMQP messages that this broker could route to no queue.";
+        QUEUE_MISSED: Counter "tidelog_queue_missed_messages_total" [], "Copies of messages and dead letters that this broker did not write, because the route to their queue was suspended.";
+        QUEUE_MISSED_BY_QUEUE: Gauge "tidelog_queue_missed_messages" ["queue_namespace", "queue"], "The same for each queue, since this broker started. A queue appears with its first miss.";
         QUEUE_CONSUMERS: Gauge "tidelog_queue_consumers" [], "AMQP consumers and Work streams that are connected to this broker.";
     }
     "Kafka listener" {

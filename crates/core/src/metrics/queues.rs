@@ -21,6 +21,15 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     let by_reason = DropReason::ALL.iter().map(|reason| ([reason.name()], dropped(*reason)));
     page.many(&m::QUEUE_DROPPED, by_reason);
     page.one(&m::QUEUE_UNROUTABLE, queues.unroutable.value());
+    page.one(&m::QUEUE_MISSED, queues.missed.total.value());
+    let mut by_name = std::collections::BTreeMap::new();
+    let missed = queues.missed.by_queue();
+    for misses in &missed {
+        // A queue that was created again has another id.
+        let name = &misses.queue.name;
+        *by_name.entry([&*name.namespace, &*name.name]).or_insert(0) += misses.messages;
+    }
+    page.many(&m::QUEUE_MISSED_BY_QUEUE, by_name);
 
     let rows = queues.progress.all().into_iter().take(limits::METRICS_REPLICAS_MAX);
     let rows: Vec<_> =

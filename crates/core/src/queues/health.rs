@@ -24,7 +24,21 @@ pub(crate) fn warnings(core: &Core) -> Vec<String> {
     let all = core.queues.progress.all();
     let lines = all.iter().filter_map(|status| set_aside(status).or_else(|| stuck(status)));
     let lines = lines.chain(all.iter().flat_map(recent));
-    lines.take(WARNINGS_MAX).collect()
+    lines.chain(missed(core)).take(WARNINGS_MAX).collect()
+}
+
+fn missed(core: &Core) -> impl Iterator<Item = String> {
+    let all = core.queues.missed.by_queue().into_iter();
+    all.filter(|misses| misses.last_at.elapsed() < RECENT).map(|misses| {
+        format!(
+            "queue {} has missed {} message(s) from broker {} because a route to it was suspended, \
+             the last {} s ago",
+            misses.queue.name,
+            misses.messages,
+            core.config.broker(),
+            misses.last_at.elapsed().as_secs()
+        )
+    })
 }
 
 fn set_aside(status: &QueueStatus) -> Option<String> {

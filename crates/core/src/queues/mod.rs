@@ -23,6 +23,7 @@ pub(crate) mod calls;
 mod headers;
 pub(crate) mod health;
 pub(crate) mod leader;
+mod missed;
 mod names;
 mod owners;
 pub(crate) mod reach;
@@ -74,6 +75,7 @@ pub(crate) struct QueueRuntime {
     dropped: [Counter; DropReason::ALL.len()],
     /// Published messages that no queue was bound to receive.
     pub(crate) unroutable: Counter,
+    pub(crate) missed: missed::Missed,
 }
 
 impl QueueRuntime {

@@ -29,6 +29,8 @@ pub struct Routes {
     exchange: Option<(Queues, QualifiedName)>,
     /// See [`Traced::grants`].
     grants: Vec<(Delegator, Ends)>,
+    /// The queues that the record would also reach if no route were suspended.
+    missed: Vec<Arc<Queue>>,
 }
 
 /// Where an exchange routes a record.
@@ -59,7 +61,12 @@ impl Queues {
                     let queue = self.find(&exchange.sibling(key), Access::Send)?;
                     targets.extend(queue.map(|queue| (queue, Route::Direct)));
                 }
-                return Ok(Routes { targets, exchange: None, grants: Vec::new() });
+                return Ok(Routes {
+                    targets,
+                    exchange: None,
+                    grants: Vec::new(),
+                    missed: Vec::new(),
+                });
             }
             self.authorize_exchange(Operation::Write, exchange)?;
             if self.find_exchange(exchange).await?.ok_or_else(|| no_exchange(exchange))?.internal {
@@ -75,17 +82,27 @@ impl Queues {
                 let route = if hop == Hop::Binding { Route::Delegated } else { Route::Direct };
                 Some((QueueHandle::new(self, &queue).ok()?, route))
             };
+            let mut missed = Vec::new();
             if suspension.is_some() {
+                let all = trace(&machine, None, exchange, record, keys);
+                missed = all.without(&queues);
                 // A denied publisher gets its refusal, even if the denial has suspended the route too.
-                let mut all = trace(&machine, None, exchange, record, keys)
-                    .queues
-                    .into_iter()
-                    .filter_map(target);
+                let mut all = all.queues.into_iter().filter_map(target);
                 all.try_for_each(|(queue, route)| queue.permit(route).map(drop))?;
             }
             targets.extend(queues.into_iter().filter_map(target));
-            Ok(Routes { targets, exchange: Some((self.clone(), exchange.clone())), grants })
+            Ok(Routes { targets, exchange: Some((self.clone(), exchange.clone())), grants, missed })
         })
+    }
+}
+
+impl Traced {
+    /// The queues here that are not in `reached`.
+    pub(crate) fn without(&self, reached: &[(Arc<Queue>, Hop)]) -> Vec<Arc<Queue>> {
+        let reached =
+            std::collections::BTreeSet::from_iter(reached.iter().map(|(queue, _)| queue.id));
+        let queues = self.queues.iter().map(|(queue, _)| queue);
+        queues.filter(|queue| !reached.contains(&queue.id)).cloned().collect()
     }
 }
 
@@ -103,6 +120,7 @@ impl Routes {
             user.groups.iter().chain([&user.user, &ends.source, &ends.destination])
         });
         self.targets.capacity() * size_of::<(QueueHandle, Route)>()
+            + self.missed.capacity() * size_of::<Arc<Queue>>()
             + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
     }
 
@@ -142,6 +160,9 @@ impl Routes {
             let permits = self.targets.iter().map(|(target, route)| target.permit(*route));
             let permits = permits.collect::<Result<Vec<_>, _>>()?;
             self.targets.iter().try_for_each(|(target, _)| check_writable(target))?;
+            if let Some((caller, _)) = &self.exchange {
+                caller.session.core.queues.missed.count(&self.missed);
+            }
             let mut sends = Vec::new();
             for ((target, _), permit) in self.targets.iter().zip(permits) {
                 let sent =

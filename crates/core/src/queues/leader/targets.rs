@@ -101,6 +101,9 @@ pub(super) fn targets(
     let Traced { queues, suspension, .. } =
         trace(&machine, rights.as_ref(), &exchange, record, &routing_keys(record, &[]));
     let is_unbound = queues.is_empty();
+    let missed = suspension.as_ref().map(|_| {
+        trace(&machine, None, &exchange, record, &routing_keys(record, &[])).without(&queues)
+    });
     let queues = queues.into_iter().filter(|(queue, _)| !is_cycle(&history, queue));
     let targets = queues.map(|(queue, hop)| match hop {
         Hop::Binding => Ok((queue, Route::Delegated)),
@@ -109,6 +112,10 @@ pub(super) fn targets(
     });
     let targets = targets.collect::<Result<Targets, Error>>()?;
     if !targets.is_empty() || !letter.copies.is_empty() {
+        // An attempt that has written a copy has counted the letter already.
+        if let Some(missed) = missed.filter(|_| letter.copies.is_empty()) {
+            cx.core.queues.missed.count(&missed);
+        }
         Ok(targets)
     } else if let Some(suspension) = suspension {
         Err(suspended(suspension))

@@ -1,0 +1,47 @@
+//! Counts the messages that queues have missed because a route to them was suspended (P17).
+//!
+//! The broker that routes a message counts it, in memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use tidelog_types::sync::MutexExt;
+use tokio::time::Instant;
+
+use super::{Queue, QueueId};
+use crate::counters::Counter;
+use crate::limits;
+
+#[derive(Debug, Default)]
+pub(crate) struct Missed {
+    pub(crate) total: Counter,
+    by_queue: Mutex<BTreeMap<QueueId, Misses>>,
+}
+
+/// What one queue has missed since this broker started.
+#[derive(Clone, Debug)]
+pub(crate) struct Misses {
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) messages: u64,
+    pub(crate) last_at: Instant,
+}
+
+impl Missed {
+    /// Counts one message for each of `queues`.
+    pub(crate) fn count(&self, queues: &[Arc<Queue>]) {
+        for queue in queues {
+            self.total.add(1);
+            let (mut by_queue, last_at) = (self.by_queue.locked(), Instant::now());
+            let messages = by_queue.get(&queue.id).map_or(0, |misses| misses.messages) + 1;
+            if messages == 1 && by_queue.len() >= limits::METRICS_REPLICAS_MAX {
+                // Ids sort by age.
+                by_queue.pop_first();
+            }
+            by_queue.insert(queue.id, Misses { queue: Arc::clone(queue), messages, last_at });
+        }
+    }
+
+    pub(crate) fn by_queue(&self) -> Vec<Misses> {
+        self.by_queue.locked().values().cloned().collect()
+    }
+}
