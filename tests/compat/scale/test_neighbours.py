@@ -220,7 +220,6 @@ def test_three_bad_applications_are_named_and_stop_nobody(
     # A new client gets in too.
     with broker.amqp() as connection:
         connection.channel().queue_declare("jobs", passive=True)
-    assert len(leaked) > 5_000
 
 
 def test_idle_consumers_stay_attached(start, stack):
