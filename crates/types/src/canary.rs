@@ -134,7 +134,6 @@ pub enum Canary {
     /// A broker writes a copy of a partition without reserving its disk space.
     CopyNotReserved,
     /// The planner ignores how full a new replica's disk is.
-    #[doc(hidden)]
     MovesWithoutRoom,
 }
 
