@@ -3,7 +3,9 @@
 mod properties;
 mod world;
 
-use tidelog_state::metadata::plan::{Facts, Goals, check_room, next_moves, reverts, worst_loss};
+use tidelog_state::metadata::plan::{
+    Facts, Goals, check_room, next_moves, plan_replication_factor, reverts, worst_loss,
+};
 use tidelog_state::metadata::{
     BalancerMode, ClusterSetting, Command, Machine, MoveReason, Outcome, PartitionMove, PlannedMove,
 };
@@ -128,6 +130,20 @@ fn an_operators_moves_may_fill_a_disk_only_to_its_reserve() {
     assert_eq!(check_room(&world.machine, &world.facts(), &moves[..1]), Ok(()));
     let refusal = check_room(&world.machine, &world.facts(), &moves).unwrap_err();
     assert!(refusal.message.starts_with("cannot move t0/1 to broker 4"), "{refusal:?}");
+}
+
+#[test]
+fn the_planner_finds_topics_whose_names_and_ids_sort_differently() {
+    let mut world = World::with_equal_brokers(3);
+    // The names t10 to t29 sort among t1 to t3.
+    let topics = Vec::from_iter((0..30).map(|_| world.create(2, 3, || GIB)));
+    world.join(GIB / 2, None);
+    let (machine, facts) = (&world.machine, world.facts());
+    for id in topics {
+        let plan = plan_replication_factor(machine, &facts, machine.topic(id).unwrap(), 1);
+        assert_eq!(plan.unwrap().moves.len(), 2, "{id}");
+        assert!(check_room(machine, &facts, &[to(id, 1, [1, 2, 4])]).is_err(), "{id}");
+    }
 }
 
 #[test]

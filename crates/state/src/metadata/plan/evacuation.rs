@@ -25,8 +25,7 @@ impl Layout<'_> {
     /// Redirects the necessary moves that cannot finish, and reverts the others. Manual moves stay.
     pub(super) fn unblock(&mut self) {
         for (group, id) in &self.facts.blocked {
-            let at = self.placements.binary_search_by_key(group, |placement| placement.group);
-            let (Ok(at), Some(from)) = (at, self.host(*id)) else { continue };
+            let (Some(at), Some(from)) = (self.placement(*group), self.host(*id)) else { continue };
             let placement = &self.placements[at];
             let reason = placement.record.map_or(MoveReason::Manual, |record| record.reason);
             if reason == MoveReason::Manual

@@ -23,7 +23,9 @@ pub(super) struct Layout<'a> {
     /// Sorted by id.
     pub(super) hosts: Vec<Host>,
     pub(super) disks: Vec<Room>,
+    /// Sorted by name, not by id.
     pub(super) topics: Vec<Topic>,
+    topic_indexes: BTreeMap<TopicId, usize>,
     pub(super) placements: Vec<Placement<'a>>,
     /// The most partitions that the goals other than evacuation may change.
     pub(super) moves_max: usize,
@@ -85,6 +87,7 @@ impl<'a> Layout<'a> {
             hosts: Vec::new(),
             disks: Vec::new(),
             topics: Vec::new(),
+            topic_indexes: BTreeMap::new(),
             placements: Vec::new(),
             moves_max: usize::MAX,
             is_requested: false,
@@ -131,6 +134,7 @@ impl<'a> Layout<'a> {
         let brokers = machine.brokers().take(if racks.is_empty() { 0 } else { usize::MAX });
         let leader_ranks = brokers.map(|broker| racks.rank(broker.rack.as_deref())).collect();
         let replicas = BTreeMap::new();
+        self.topic_indexes.insert(id, topic);
         self.topics.push(Topic { id, placements: first..first, replicas, leader_ranks });
         for (group, partition) in machine.live_partitions_of(id).filter(|(_, it)| !it.is_creating())
         {
@@ -154,6 +158,18 @@ impl<'a> Layout<'a> {
 
     pub(super) fn host(&self, id: BrokerId) -> Option<usize> {
         self.hosts.binary_search_by_key(&id, |host| host.id).ok()
+    }
+
+    pub(super) fn placements_of(&self, topic: TopicId) -> Range<usize> {
+        let found = self.topic_indexes.get(&topic);
+        found.map_or(0..0, |topic| self.topics[*topic].placements.clone())
+    }
+
+    /// The placement of a partition, unless it is being created or deleted.
+    pub(super) fn placement(&self, group: RaftGroupId) -> Option<usize> {
+        let range = self.placements_of(group.topic);
+        let found = self.placements[range.clone()].binary_search_by_key(&group, |it| it.group);
+        Some(range.start + found.ok()?)
     }
 
     fn index(&mut self, at: usize, host: usize) {

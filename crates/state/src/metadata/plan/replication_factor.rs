@@ -71,11 +71,6 @@ impl Layout<'_> {
         }
     }
 
-    fn placements_of(&self, topic: TopicId) -> std::ops::Range<usize> {
-        let found = self.topics.binary_search_by_key(&topic, |topic| topic.id);
-        found.map_or(0..0, |topic| self.topics[topic].placements.clone())
-    }
-
     /// Adds replicas at the end of the list, and returns whether the partition has `factor`.
     fn grow(&mut self, at: usize, factor: usize) -> bool {
         while self.placements[at].replicas.len() < factor {

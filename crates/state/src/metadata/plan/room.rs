@@ -183,7 +183,7 @@ pub fn check_room(
     let mut layout = Layout::new(machine, facts);
     for PartitionMove { group, replicas } in moves {
         // The state machine rejects unknown partitions and brokers, with a better message.
-        let Ok(at) = layout.placements.binary_search_by_key(group, |it| it.group) else { continue };
+        let Some(at) = layout.placement(*group) else { continue };
         let mut hosts: Hosts = replicas.iter().filter_map(|id| layout.host(*id)).collect();
         hosts.sort_unstable();
         hosts.dedup();
