@@ -131,6 +131,7 @@ def test_the_sample_data_is_produced_and_consumed_also_after_a_restart(pytestcon
                 "the consumers",
             )
             assert "quantity" in cli.run("consume", "shop.orders", "--from", "end", "-n", 1)
+            wait_until(lambda cli=cli: cli.succeeds("why", "shop.invoices/0@0"), "an invoice")
             assert "InvoiceIssued" in cli.run("why", "shop.invoices/0@0")
 
 
