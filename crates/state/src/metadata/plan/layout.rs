@@ -56,7 +56,6 @@ pub(super) struct Host {
 
 #[derive(Debug)]
 pub(super) struct Topic {
-    pub(super) id: TopicId,
     pub(super) placements: Range<usize>,
     /// The number of its replicas on each broker that has had one.
     pub(super) replicas: BTreeMap<usize, usize>,
@@ -135,7 +134,7 @@ impl<'a> Layout<'a> {
         let leader_ranks = brokers.map(|broker| racks.rank(broker.rack.as_deref())).collect();
         let replicas = BTreeMap::new();
         self.topic_indexes.insert(id, topic);
-        self.topics.push(Topic { id, placements: first..first, replicas, leader_ranks });
+        self.topics.push(Topic { placements: first..first, replicas, leader_ranks });
         for (group, partition) in machine.live_partitions_of(id).filter(|(_, it)| !it.is_creating())
         {
             let before: Hosts = partition.replicas.iter().filter_map(|id| self.host(*id)).collect();
