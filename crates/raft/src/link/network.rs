@@ -30,7 +30,7 @@ use super::contact::Contact;
 use super::peer::{Connection, Peer, PeerStatus};
 use super::peers::Peers;
 use super::rejections::PreVoteRejections;
-use super::session::Session;
+use super::session::{ConnectionLost, Session};
 use super::stragglers::Stragglers;
 use super::window::transit_max;
 use super::wire;
@@ -259,10 +259,13 @@ impl Link {
         });
         let requests = futures_util::stream::iter(std::iter::once(first).chain(chunks));
         let mut client = v1::raft_service_client::RaftServiceClient::new(channel);
-        let reply = client
-            .install_snapshot(requests)
-            .await
-            .map_err(|status| unreachable(status.message()))?;
+        let reply = tokio::select! {
+            biased;
+            reply = client.install_snapshot(requests) => reply,
+            // Nothing ends a call on a silent connection, and the timeout of a snapshot is long.
+            () = self.peer.disconnected(&appends) => return Err(unreachable(ConnectionLost)),
+        };
+        let reply = reply.map_err(|status| unreachable(status.message()))?;
         Ok(SnapshotResponse::new(wire::vote_in(reply.into_inner().vote).map_err(unreachable)?))
     }
 

@@ -203,6 +203,15 @@ impl Peer {
         self.connection.borrow().clone()
     }
 
+    /// Waits until the connection with the replication stream `appends` is no longer the live one.
+    pub(crate) async fn disconnected(&self, appends: &Arc<Session>) {
+        let is_other = |now: &Option<Connection>| {
+            now.as_ref().is_none_or(|now| !Arc::ptr_eq(&now.appends, appends))
+        };
+        // The channel cannot close, because `self` owns its sender.
+        let _ = self.connection.subscribe().wait_for(is_other).await;
+    }
+
     /// Waits for a live connection.
     pub(crate) async fn connected(&self) -> Option<Connection> {
         self.connection.subscribe().wait_for(Option::is_some).await.ok()?.clone()
