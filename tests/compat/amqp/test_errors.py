@@ -106,7 +106,8 @@ REFUSED: list[tuple[int, str, Call]] = [
 REFUSED_ARGUMENTS = {
     "x-queue-type": "stream",
     "x-overflow": "reject-publish-dlx",
-    "x-unheard-of": 1,
+    "x-max-age": "7D",
+    "x-message-deduplication": True,
 }
 
 
@@ -144,6 +145,21 @@ def test_storage_hints_are_accepted(channel: Channel) -> None:
     queue = declare(channel, {"x-queue-mode": "lazy", "x-queue-leader-locator": "balanced"})
     send(channel, queue, b"stored")
     assert get(channel, queue).body == b"stored"
+
+
+def test_arguments_without_a_meaning_are_ignored(channel: Channel) -> None:
+    exchange, unknown = unique("exchange"), {"x-unheard-of": 1}
+    channel.exchange_declare(exchange, "fanout", arguments={"x-expires": 60_000, **unknown})
+    queue = declare(channel, unknown)
+    channel.queue_declare(queue, durable=True, arguments={"x-unheard-of": 2})
+    channel.queue_bind(queue, exchange)
+    inbox = Inbox(channel, queue, arguments=unknown)
+    channel.basic_publish(exchange, "", b"routed")
+    assert inbox.wait(1)[0].body == b"routed"
+
+
+def test_the_server_reports_a_release_of_rabbitmq(channel: Channel) -> None:
+    assert channel.connection._impl.server_properties["version"].startswith("4.")
 
 
 @pytest.mark.tidelog_only

@@ -1,4 +1,5 @@
-//! Interprets the arguments of declarations. An `x-` argument that Tidelog lacks is refused.
+//! Interprets the arguments of declarations. An argument that RabbitMQ would act on, and that
+//! Tidelog lacks, is refused. The others are ignored, as in RabbitMQ.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,19 +25,26 @@ const QUORUM_REDELIVERIES: u64 = 20;
 /// TTL of 0 reaches a consumer that is already waiting.
 pub(super) const TTL_MS_MIN: u64 = 100;
 
-/// Hints about placement and storage, which have no effect.
-const HINTS: [&str; 10] = [
-    "x-dead-letter-strategy",
-    "x-ha-policy",
-    "x-max-in-memory-bytes",
-    "x-max-in-memory-length",
-    "x-queue-leader-locator",
-    "x-queue-master-locator",
-    "x-queue-mode",
-    "x-queue-version",
-    "x-quorum-initial-group-size",
-    "x-quorum-target-group-size",
+/// The queue arguments that change how RabbitMQ delivers or keeps messages. Its other arguments are
+/// hints about placement and storage.
+const QUEUE_ARGUMENTS: [&str; 13] = [
+    CONSUMER_TIMEOUT,
+    "x-dead-letter-exchange",
+    "x-dead-letter-routing-key",
+    "x-delivery-limit",
+    "x-expires",
+    "x-max-age",
+    "x-max-length",
+    "x-max-length-bytes",
+    "x-max-priority",
+    "x-message-ttl",
+    "x-overflow",
+    "x-queue-type",
+    "x-single-active-consumer",
 ];
+
+/// The argument of the deduplication plugin. An application that sets it relies on that plugin.
+const DEDUPLICATION: &str = "x-message-deduplication";
 
 /// The flags of `queue.declare`.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +58,7 @@ pub(super) fn queue_settings(flags: Flags, arguments: &Table) -> Result<QueueSet
     let mut settings = QueueSettings::default();
     settings.auto_delete = flags.auto_delete;
     let (mut exchange, mut routing_key, mut redeliveries) = (None, None, None);
-    for (name, value) in extensions(arguments).filter(|(name, _)| !HINTS.contains(name)) {
+    for (name, value) in extensions(arguments) {
         match (name, value.as_text()) {
             ("x-queue-type", Some("classic")) => continue,
             ("x-queue-type", Some("quorum")) => {
@@ -79,7 +87,11 @@ pub(super) fn queue_settings(flags: Flags, arguments: &Table) -> Result<QueueSet
             ("x-single-active-consumer", _) if matches!(value, Value::Bool(_)) => {
                 settings.single_active_consumer = *value == Value::Bool(true);
             }
-            _ => return Err(unsupported("queue", name, value)),
+            (DEDUPLICATION, _) if *value != Value::Bool(false) => {
+                return Err(unsupported("queue", name, value));
+            }
+            _ if QUEUE_ARGUMENTS.contains(&name) => return Err(unsupported("queue", name, value)),
+            _ => continue,
         }
         settings.attributes.insert(format!("{DECLARED}{name}"), shown(value));
     }
@@ -139,9 +151,6 @@ pub(super) fn exchange(kind: &str, arguments: &Table) -> Result<Exchange, Fault>
     exchange.kind = ExchangeKind::from_name(kind).ok_or_else(|| {
         Fault::precondition(format!("Tidelog does not support the exchange type {kind:?}"))
     })?;
-    if let Some((name, value)) = extensions(arguments).next() {
-        return Err(unsupported("exchange", name, value));
-    }
     if let Some(value) = arguments.get("alternate-exchange") {
         let name = value.as_text().filter(|name| name.len() <= 255);
         exchange.alternate = Some(
@@ -177,14 +186,14 @@ pub(super) fn binding(
 }
 
 pub(super) fn check_consumer(arguments: &Table) -> Result<(), Fault> {
-    let has_no_effect = |name: &str, value: &Value| {
-        name == "x-cancel-on-ha-failover" || (name == "x-priority" && value.as_integer() == Some(0))
+    let is_lacking = |(name, value): &(&str, &Value)| {
+        name.starts_with("x-stream-") || *name == "x-priority" && value.as_integer() != Some(0)
     };
-    let refused = extensions(arguments).find(|(name, value)| !has_no_effect(name, value));
+    let refused = extensions(arguments).find(is_lacking);
     refused.map_or(Ok(()), |(name, value)| Err(unsupported("consumer", name, value)))
 }
 
-/// The arguments that ask for a feature. As in RabbitMQ, the others are the client's own notes.
+/// The arguments that can ask for a feature.
 fn extensions(arguments: &Table) -> impl Iterator<Item = (&str, &Value)> {
     arguments.iter().filter(|(name, value)| name.starts_with("x-") && **value != Value::Void)
 }

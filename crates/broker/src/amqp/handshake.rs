@@ -104,12 +104,17 @@ pub(super) async fn open(
     })
 }
 
+/// The release of RabbitMQ that Tidelog is tested against. Clients read the property `version` as
+/// RabbitMQ's, and some refuse to start below a minimum.
+const COMPATIBLE_RELEASE: &str = "4.2.0";
+
 fn start() -> Method {
     let capabilities = CAPABILITIES.into_iter().map(|name| (name, Value::Bool(true))).collect();
     let properties = [
         ("capabilities", Value::Table(capabilities)),
         ("product", "Tidelog".into()),
-        ("version", env!("CARGO_PKG_VERSION").into()),
+        ("tidelog_version", env!("CARGO_PKG_VERSION").into()),
+        ("version", COMPATIBLE_RELEASE.into()),
     ];
     let (mechanisms, locales) = ("PLAIN AMQPLAIN EXTERNAL ANONYMOUS".into(), "en_US".into());
     Method::ConnectionStart {
