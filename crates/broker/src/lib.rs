@@ -54,3 +54,5 @@ pub use tidelog_core::{
 #[doc(hidden)]
 pub use self::console::console_routes;
 pub use self::registry::registry_routes;
+#[doc(hidden)]
+pub use self::sqs::echo_sqs_query;

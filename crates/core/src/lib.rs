@@ -177,3 +177,5 @@ pub use transactions::coordinator::Enlistment;
 pub use transactions::kafka::TransactionRef;
 
 pub use self::core::Core;
+#[doc(hidden)]
+pub use tidelog_state::partition::FirstSequence;

@@ -171,12 +171,14 @@ macro_rules! added_requests {
 /// Used as the first flexible version (KIP-482) of an API that has no flexible versions.
 const NEVER: i16 = i16::MAX;
 
+// The oldest versions are those of Kafka 3.9, unless they need the old record format or offsets in
+// ZooKeeper. Kafka 4 has removed some of them (KIP-896), but programs that come from Kafka 3 send them.
 apis! {{
     Produce = 0, 3..=13, flexible 9, ProduceRequest -> ProduceResponse;
-    Fetch = 1, 4..=16, flexible 12, FetchRequest -> FetchResponse;
-    ListOffsets = 2, 1..=7, flexible 6, ListOffsetsRequest -> ListOffsetsResponse;
+    Fetch = 1, 4..=17, flexible 12, FetchRequest -> FetchResponse;
+    ListOffsets = 2, 0..=9, flexible 6, ListOffsetsRequest -> ListOffsetsResponse;
     Metadata = 3, 0..=13, flexible 9, MetadataRequest -> MetadataResponse;
-    OffsetCommit = 8, 2..=9, flexible 8, OffsetCommitRequest -> OffsetCommitResponse;
+    OffsetCommit = 8, 1..=9, flexible 8, OffsetCommitRequest -> OffsetCommitResponse;
     OffsetFetch = 9, 1..=9, flexible 6, OffsetFetchRequest -> OffsetFetchResponse;
     FindCoordinator = 10, 0..=6, flexible 3, FindCoordinatorRequest -> FindCoordinatorResponse;
     JoinGroup = 11, 0..=9, flexible 6, JoinGroupRequest -> JoinGroupResponse;
@@ -187,23 +189,23 @@ apis! {{
     ListGroups = 16, 0..=5, flexible 3, ListGroupsRequest -> ListGroupsResponse;
     SaslHandshake = 17, 0..=1, flexible NEVER, SaslHandshakeRequest -> SaslHandshakeResponse;
     ApiVersions = 18, 0..=5, flexible 3, ApiVersionsRequest -> ApiVersionsResponse;
-    CreateTopics = 19, 2..=7, flexible 5, CreateTopicsRequest -> CreateTopicsResponse;
-    DeleteTopics = 20, 1..=6, flexible 4, DeleteTopicsRequest -> DeleteTopicsResponse;
+    CreateTopics = 19, 0..=7, flexible 5, CreateTopicsRequest -> CreateTopicsResponse;
+    DeleteTopics = 20, 0..=6, flexible 4, DeleteTopicsRequest -> DeleteTopicsResponse;
     DeleteRecords = 21, 0..=2, flexible 2, DeleteRecordsRequest -> DeleteRecordsResponse;
     InitProducerId = 22, 0..=5, flexible 2, InitProducerIdRequest -> InitProducerIdResponse;
-    OffsetForLeaderEpoch = 23, 2..=4, flexible 4,
+    OffsetForLeaderEpoch = 23, 0..=4, flexible 4,
         OffsetForLeaderEpochRequest -> OffsetForLeaderEpochResponse;
     AddPartitionsToTxn = 24, 0..=3, flexible 3,
         AddPartitionsToTxnRequest -> AddPartitionsToTxnResponse;
     AddOffsetsToTxn = 25, 0..=4, flexible 3, AddOffsetsToTxnRequest -> AddOffsetsToTxnResponse;
     EndTxn = 26, 0..=5, flexible 3, EndTxnRequest -> EndTxnResponse;
     TxnOffsetCommit = 28, 0..=5, flexible 3, TxnOffsetCommitRequest -> TxnOffsetCommitResponse;
-    DescribeAcls = 29, 1..=3, flexible 2, DescribeAclsRequest -> DescribeAclsResponse;
-    CreateAcls = 30, 1..=3, flexible 2, CreateAclsRequest -> CreateAclsResponse;
-    DeleteAcls = 31, 1..=3, flexible 2, DeleteAclsRequest -> DeleteAclsResponse;
-    DescribeConfigs = 32, 1..=4, flexible 4, DescribeConfigsRequest -> DescribeConfigsResponse;
+    DescribeAcls = 29, 0..=3, flexible 2, DescribeAclsRequest -> DescribeAclsResponse;
+    CreateAcls = 30, 0..=3, flexible 2, CreateAclsRequest -> CreateAclsResponse;
+    DeleteAcls = 31, 0..=3, flexible 2, DeleteAclsRequest -> DeleteAclsResponse;
+    DescribeConfigs = 32, 0..=4, flexible 4, DescribeConfigsRequest -> DescribeConfigsResponse;
     AlterConfigs = 33, 0..=2, flexible 2, AlterConfigsRequest -> AlterConfigsResponse;
-    DescribeLogDirs = 35, 1..=4, flexible 2, DescribeLogDirsRequest -> DescribeLogDirsResponse;
+    DescribeLogDirs = 35, 0..=4, flexible 2, DescribeLogDirsRequest -> DescribeLogDirsResponse;
     SaslAuthenticate = 36, 0..=2, flexible 2, SaslAuthenticateRequest -> SaslAuthenticateResponse;
     CreatePartitions = 37, 0..=3, flexible 2, CreatePartitionsRequest -> CreatePartitionsResponse;
     DeleteGroups = 42, 0..=2, flexible 2, DeleteGroupsRequest -> DeleteGroupsResponse;

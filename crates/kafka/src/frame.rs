@@ -103,6 +103,15 @@ pub fn decode_any_request(frame: Bytes) -> Result<Decoded<AnyRequest>, RequestEr
     Ok(Decoded { header, request, memory: from.memory() })
 }
 
+/// The client id in the header of a request, also of one that cannot be decoded.
+#[doc(hidden)]
+#[must_use]
+pub fn client_id(frame: Bytes) -> Option<String> {
+    let mut from = Decoder::new(frame, 0);
+    // Skip the API key, the version and the correlation id.
+    i64::read(&mut from).and_then(|_| Wire::read(&mut from)).ok()?
+}
+
 /// Encodes a response.
 pub fn encode_response<M: Message>(correlation_id: i32, version: i16, response: &M) -> Frame {
     let mut to = Encoder::default();

@@ -23,6 +23,7 @@ mod decoder;
 mod encoder;
 mod frame;
 pub mod messages;
+mod old_fields;
 #[cfg(test)]
 mod sample;
 mod schema;
@@ -33,6 +34,8 @@ mod wire;
 pub use api::{AnyRequest, ApiKey, Call, Message, Request};
 pub use decoder::{DecodeError, ELEMENTS_MAX};
 pub use encoder::Frame;
+#[doc(hidden)]
+pub use frame::client_id;
 pub use frame::{
     Decoded, Header, RequestError, decode_any_request, decode_request, decode_response,
     decode_response_within, encode_bare, encode_request, encode_response,

@@ -7,12 +7,14 @@
 /// name: Type [3..],              only in these versions
 /// name: Type [10..] tag 0,       a tagged field, left out if it has its default value
 /// name: Type [..=7] = -1,        with a default other than `Type::default()`
+/// name: Type as Layout,          read and written by `Layout`, because an old version differs
 /// ```
 ///
 /// Mark a new struct `#[non_exhaustive]`, so that a later version of its API can add fields.
 macro_rules! structs {
     ($($(#[$attribute:meta])* $name:ident {
-        $($field:ident: $type:ty $([$versions:expr] $(tag $tag:literal)?)? $(= $default:expr)?,)*
+        $($field:ident: $type:ty $(as $layout:ident)? $([$versions:expr] $(tag $tag:literal)?)?
+            $(= $default:expr)?,)*
     })*) => {$(
         #[derive(Clone, Debug, PartialEq, Eq)]
         $(#[$attribute])*
@@ -40,7 +42,7 @@ macro_rules! structs {
             fn read(from: &mut $crate::decoder::Decoder) -> Result<Self, $crate::DecodeError> {
                 let mut value = Self::default();
                 $(if structs!(@is_inline from $($versions $(, $tag)?)?) {
-                    value.$field = $crate::wire::Wire::read(from)?;
+                    value.$field = <structs!(@layout $type $(, $layout)?)>::read(from)?;
                 })*
                 from.tagged_fields(&mut |tag, from| {
                     $($($(if tag == $tag {
@@ -53,7 +55,7 @@ macro_rules! structs {
 
             fn write(&self, to: &mut $crate::encoder::Encoder) {
                 $(if structs!(@is_inline to $($versions $(, $tag)?)?) {
-                    self.$field.write(to);
+                    <structs!(@layout $type $(, $layout)?)>::write(&self.$field, to);
                 })*
                 to.tagged_fields(&[$($($({
                     let is_set = ($versions).contains(&to.version) && self.$field != <$type>::default();
@@ -62,6 +64,8 @@ macro_rules! structs {
             }
         }
     )*};
+    (@layout $type:ty) => { $type };
+    (@layout $type:ty, $layout:ident) => { $layout };
     (@default) => { Default::default() };
     (@default $default:expr) => { $default };
     (@is_inline $codec:ident) => { true };

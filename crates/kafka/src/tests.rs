@@ -109,6 +109,14 @@ fn unsupported_apis_and_versions_are_named() {
 }
 
 #[test]
+fn the_client_id_of_an_unsupported_version_is_readable() {
+    let frame = body(encode_request(7, 99, "telegraf", &SaslHandshakeRequest::default()));
+    assert!(decode_request(frame.clone()).is_err());
+    assert_eq!(crate::client_id(frame.clone()).as_deref(), Some("telegraf"));
+    assert_eq!(crate::client_id(frame.slice(..12)), None);
+}
+
+#[test]
 fn apis_are_listed_once_each_by_ascending_key() {
     assert!(ApiKey::ALL.windows(2).all(|pair| pair[0].number() < pair[1].number()));
 }
@@ -169,6 +177,9 @@ fn kafka_protocol_reads_and_writes_the_same_bytes() {
         // The crate's definitions are those of Kafka 4.1. tests/compat covers the later versions.
         if version > key.valid_versions().max {
             assert!(NEWER.contains(&(api, version)), "{api} {version} is not compared");
+            continue;
+        } else if version < key.valid_versions().min {
+            // Kafka 4 has removed it. tests/compat compares it with Kafka 3.9.
             continue;
         }
         let header =

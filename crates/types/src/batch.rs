@@ -32,7 +32,7 @@
 //! The CRC does not cover the base offset and leader epoch. The leader can therefore set
 //! ("[`stamp`]") them, and the producer's checksum still protects the batch end to end. A broker
 //! calls [`validate`] on produce, and [`verify_crc`] on batches from a leader or from disk. Only
-//! compaction re-encodes records ([`retain`]).
+//! compaction ([`retain`]) and a topic's codec ([`Rules::codec`]) re-encode records.
 //!
 //! ```
 //! use tidelog_types::batch::{self, Builder, Codec, Limits, NewRecord};
@@ -65,6 +65,7 @@ mod info;
 mod layout;
 mod marker;
 mod mirrored;
+mod recompress;
 mod record;
 mod records;
 mod shared;

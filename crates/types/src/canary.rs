@@ -135,11 +135,13 @@ pub enum Canary {
     CopyNotReserved,
     /// The planner ignores how full a new replica's disk is.
     MovesWithoutRoom,
+    /// A producer that its partition does not know may start at any sequence, as in Kafka.
+    UnknownProducerAccepted,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 60] = [
+    pub const ALL: [Self; 61] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -200,6 +202,7 @@ impl Canary {
         Self::LogStartTrusted,
         Self::CopyNotReserved,
         Self::MovesWithoutRoom,
+        Self::UnknownProducerAccepted,
     ];
 
     /// Finds a bug by name, ignoring case.

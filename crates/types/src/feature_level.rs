@@ -82,6 +82,8 @@ impl FeatureLevel {
     pub const TAGGED_FIELDS: Self = Self(26);
     /// The metadata holds the cluster's settings, and why each partition moves.
     pub const BALANCER: Self = Self(26);
+    /// Leaders apply `compression.type`, and the metadata keeps a config as Kafka's tools set it.
+    pub const KAFKA_CONFIGS: Self = Self(26);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -240,7 +242,7 @@ pub const FEATURES: [Feature; 26] = [
     Feature {
         level: FeatureLevel::BALANCER,
         name: "balancer",
-        allows: "cluster settings, a controller that balances and heals the cluster, and the topic config partition.max.bytes",
+        allows: "cluster settings, a controller that balances and heals the cluster, and the topic configs partition.max.bytes and compression.type",
     },
 ];
 

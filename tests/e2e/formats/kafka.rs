@@ -36,8 +36,9 @@ pub(super) const IN_LOG: &str = "kafka-in-log";
 /// The longest session timeout, so that no member expires during a test.
 const SESSION_TIMEOUT_MS: i32 = 30 * 60 * 1000;
 
-const CONFIGS: [(&str, &str); 5] = [
+const CONFIGS: [(&str, &str); 6] = [
     ("retention.ms", "-1"),
+    ("min.cleanable.dirty.ratio", "0.0001"),
     ("message.timestamp.type", "LogAppendTime"),
     ("compression.type", "zstd"),
     ("flush.ms", "1000"),

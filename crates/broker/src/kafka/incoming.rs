@@ -8,8 +8,8 @@ use futures_util::future::{BoxFuture, FutureExt, pending, ready};
 use tidelog_core::{Authenticator, Core, Error, Reservation, limits};
 use tidelog_kafka::messages::SaslAuthenticateResponse;
 use tidelog_kafka::{
-    AnyRequest, ApiKey, Decoded, Frame, Header, Request, RequestError, code, decode_any_request,
-    encode_bare, encode_response,
+    AnyRequest, ApiKey, Decoded, Frame, Header, Request, RequestError, client_id, code,
+    decode_any_request, encode_bare, encode_response,
 };
 use tidelog_types::user::QuotaKey;
 use tokio::io::AsyncRead;
@@ -166,7 +166,7 @@ impl Incoming {
             };
         }
         let frame_bytes = frame.len();
-        let Decoded { header, request, memory, .. } = match decode_any_request(frame) {
+        let Decoded { header, request, memory, .. } = match decode_any_request(frame.clone()) {
             Ok(decoded) => decoded,
             Err(RequestError::UnsupportedVersion {
                 api: ApiKey::ApiVersions,
@@ -175,8 +175,13 @@ impl Incoming {
             }) => {
                 return Ok(encode_response(correlation_id, 0, &versions::unsupported()).into());
             }
-            Err(err) => return Err(Rejection::from(err).into()),
+            Err(err) => {
+                // The warning must name the client, also if this is its first request.
+                self.client_id = client_id(frame).unwrap_or(std::mem::take(&mut self.client_id));
+                return Err(Rejection::from(err).into());
+            }
         };
+        drop(frame);
         self.core.kafka_counters().count_request(request.api().name());
         let Header { version, correlation_id: id, client_id, .. } = header;
         self.client_id = client_id;

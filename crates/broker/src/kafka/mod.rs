@@ -34,6 +34,7 @@ mod operations;
 mod produce;
 mod receive;
 mod redirect;
+mod resends;
 mod sasl;
 mod session_epoch;
 mod share;

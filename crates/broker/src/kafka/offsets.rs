@@ -27,6 +27,8 @@ const CONCURRENCY_MAX: usize = 32;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 
 pub(super) async fn list_offsets(cx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let (mut lookups, isolation) = (Vec::new(), isolation(request.isolation_level));
@@ -56,11 +58,18 @@ async fn list_offset(
         LATEST => Lookup::Latest,
         EARLIEST => Lookup::Earliest,
         MAX_TIMESTAMP => Lookup::MaxTimestamp,
+        EARLIEST_LOCAL if cx.version >= 8 => Lookup::EarliestLocal,
+        LATEST_TIERED if cx.version >= 9 => Lookup::LatestTiered,
         time @ 0.. => Lookup::Time(Timestamp(time)),
         _ => return ListOffsetsPartitionResponse { error_code: code::UNSUPPORTED_VERSION, ..none },
     };
     let (index, epoch) = (requested.partition_index, requested.current_leader_epoch);
-    match look_up(cx, topic, index, epoch, lookup, isolation).await {
+    let mut found = look_up(cx, topic, index, epoch, lookup, isolation).await;
+    if cx.version == 0 && found == Ok(None) {
+        // Clients of version 0 cannot handle a time without an offset.
+        found = look_up(cx, topic, index, epoch, Lookup::Latest, isolation).await;
+    }
+    match found {
         Ok(Some(found)) => ListOffsetsPartitionResponse {
             timestamp: found.timestamp.map_or(-1, |time| time.0),
             offset: found.offset.to_wire(),

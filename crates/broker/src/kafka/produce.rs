@@ -1,14 +1,12 @@
 //! `Produce` and `InitProducerId`. Every write waits for a quorum, whether it asks for `acks=1` or
 //! `acks=all`.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use tidelog_core::{
-    Ack, AppendError, Appender, Error, InTransaction, RecordError, Session, limits,
+    Ack, AppendError, Appender, Error, FirstSequence, InTransaction, RecordError, Session, limits,
 };
 use tidelog_kafka::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceData, TopicProduceResponse,
@@ -20,13 +18,13 @@ use tidelog_kafka::{ApiKey, Uuid, code, encode_response};
 use tidelog_proto::v1::InitProducerRequest;
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::Info;
-use tidelog_types::sync::MutexExt;
 use tidelog_types::user::QuotaKey;
 use tokio::time::Instant;
 
 use super::connection::Response;
 use super::receive::Closed;
 use super::redirect::Redirects;
+use super::resends::{Outcome, Resends, Results, Sequenced};
 use super::topic::Topic;
 use super::{Context, errors, transactions};
 
@@ -34,40 +32,30 @@ use super::{Context, errors, transactions};
 /// or `acks=1`, because Kafka ignores the timeout in those modes.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// The maximum number of entries in [`Producer::retrying`].
-const RETRYING_MAX: usize = 1024;
-
-/// Identifies one producer's batches to one partition: (topic name, topic id, partition, producer
-/// id). A request sets either the name or the id.
-type Stream = (String, Uuid, i32, i64);
-
 /// Handles the produce requests of one Kafka connection.
 #[derive(Debug)]
 pub(super) struct Producer {
     appender: Appender,
-    /// The (partition, producer) pairs whose first batch, with sequence number 0, has failed and
-    /// has not been retried successfully yet.
-    retrying: Arc<Mutex<BTreeSet<Stream>>>,
+    resends: Resends,
 }
 
 /// The batches of one topic in a request.
 struct QueuedTopic {
     name: String,
     id: Uuid,
-    topic: Topic,
     batches: Vec<QueuedBatch>,
 }
 
 struct QueuedBatch {
     index: i32,
-    /// The producer id and base sequence of an idempotent batch.
-    sequence: Option<(i64, i32)>,
+    /// The header of an idempotent batch.
+    info: Option<Info>,
     ack: BoxFuture<'static, Result<Ack, AppendError>>,
 }
 
 impl Producer {
     pub(super) fn new(session: &Session) -> Self {
-        Self { appender: session.appender(), retrying: Arc::default() }
+        Self { appender: session.appender(), resends: Resends::default() }
     }
 
     /// Queues the batches of a request at their partitions, and returns a future for the response.
@@ -95,9 +83,9 @@ impl Producer {
         for data in request.topic_data {
             topics.push(self.queue(&cx, data, transaction, frame_bytes, &quota, deadline).await);
         }
-        let retrying = Arc::clone(&self.retrying);
+        let results = self.resends.admitted();
         async move {
-            let response = respond(&cx, &retrying, topics).await;
+            let response = respond(&cx, results, topics).await;
             if request.acks != 0 {
                 return Ok(encode_response(correlation_id, cx.version, &response).into());
             }
@@ -125,16 +113,21 @@ impl Producer {
         for partition in data.partition_data {
             let batch = detach(partition.records.into_bytes(), frame_bytes);
             let info = Info::read(&batch).ok().filter(Info::has_producer);
-            let sequence = info.map(|info| (info.producer_id.0, info.base_sequence));
-            let ack = match quota.clone().and_then(|()| topic.partition(partition.index)) {
-                Ok(at) => {
-                    self.appender.append_with_record_errors(at, batch, transaction, deadline).await
+            let start = match &info {
+                Some(info) => {
+                    let topic = (data.name.as_str(), data.topic_id);
+                    let batch = Sequenced { topic, partition: partition.index, info };
+                    self.resends.first_sequence(batch, deadline).await
                 }
+                None => FirstSequence::Zero,
+            };
+            let ack = match quota.clone().and_then(|()| topic.partition(partition.index)) {
+                Ok(at) => self.appender.append_from(at, batch, transaction, start, deadline).await,
                 Err(error) => ready(Err(error.into())).boxed(),
             };
-            batches.push(QueuedBatch { index: partition.index, sequence, ack });
+            batches.push(QueuedBatch { index: partition.index, info, ack });
         }
-        QueuedTopic { name: data.name, id: data.topic_id, topic, batches }
+        QueuedTopic { name: data.name, id: data.topic_id, batches }
     }
 }
 
@@ -149,29 +142,19 @@ fn detach(batch: Bytes, frame_bytes: usize) -> Bytes {
     }
 }
 
-async fn respond(
-    cx: &Context,
-    retrying: &Mutex<BTreeSet<Stream>>,
-    topics: Vec<QueuedTopic>,
-) -> ProduceResponse {
+async fn respond(cx: &Context, results: Results, topics: Vec<QueuedTopic>) -> ProduceResponse {
     let (mut responses, mut redirects) = (Vec::with_capacity(topics.len()), Redirects::default());
-    for QueuedTopic { name, id, topic, batches } in topics {
+    for QueuedTopic { name, id, batches } in topics {
         let mut partition_responses = Vec::with_capacity(batches.len());
-        for QueuedBatch { index, sequence, ack } in batches {
+        for QueuedBatch { index, info, ack } in batches {
             let mut response = match ack.await {
                 Ok(ack) => acked(index, &ack),
                 Err(error) => failed(index, error, cx.version, &mut redirects),
             };
             response.error_code = errors::unless_outdated(&cx.core, response.error_code);
-            if let Some((producer_id, sequence)) = sequence {
-                let stream = || (format!("{name:.255}"), id, index, producer_id);
-                track_retries(&mut retrying.locked(), stream, sequence, &mut response);
-            }
-            if response.error_code == code::UNKNOWN_PRODUCER_ID {
-                // Include the log start offset. Without it, the Java client resends the batch
-                // unchanged instead of bumping its producer epoch.
-                let log_start = topic.partition(index).ok().and_then(|at| cx.session.log_start(at));
-                response.log_start_offset = log_start.map_or(-1, |offset| offset.to_wire());
+            if let Some(info) = &info {
+                let outcome = outcome(&mut response);
+                results.record(Sequenced { topic: (&name, id), partition: index, info }, outcome);
             }
             partition_responses.push(response);
         }
@@ -185,29 +168,18 @@ async fn respond(
     }
 }
 
-/// Keeps a producer running when its first batch to a partition has failed. The partition doesn't
-/// know the producer yet, so it rejects the following batches with `UNKNOWN_PRODUCER_ID`, which can
-/// be fatal to a client. This function replaces that code with `OUT_OF_ORDER_SEQUENCE_NUMBER`,
-/// which makes the client resend the batches in order.
-fn track_retries(
-    retrying: &mut BTreeSet<Stream>,
-    stream: impl Fn() -> Stream,
-    sequence: i32,
-    response: &mut PartitionProduceResponse,
-) {
+/// Classifies the response to an idempotent batch. `UNKNOWN_PRODUCER_ID` is fatal to several
+/// clients, so this replaces it with a code that makes all of them resend.
+fn outcome(response: &mut PartitionProduceResponse) -> Outcome {
     match response.error_code {
-        code::NONE if retrying.is_empty() => {}
-        code::NONE => _ = retrying.remove(&stream()),
-        code::UNKNOWN_PRODUCER_ID if retrying.contains(&stream()) => {
-            response.error_code = code::OUT_OF_ORDER_SEQUENCE_NUMBER
+        code::NONE => Outcome::Written,
+        code::UNKNOWN_PRODUCER_ID => {
+            let message = "the partition does not know this producer yet: send the batch again";
+            response.error_code = code::NOT_ENOUGH_REPLICAS;
+            response.error_message = Some(message.to_owned());
+            Outcome::UnknownProducer
         }
-        _ if sequence == 0 => {
-            retrying.insert(stream());
-            if retrying.len() > RETRYING_MAX {
-                retrying.pop_first();
-            }
-        }
-        _ => {}
+        _ => Outcome::Failed,
     }
 }
 

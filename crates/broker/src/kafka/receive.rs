@@ -47,8 +47,20 @@ pub(super) enum Rejection {
     Slow,
     #[error("timed out waiting for {0} bytes of memory for a request (limits.receive_bytes)")]
     Memory(usize),
-    #[error(transparent)]
+    #[error("{0}{advice}", advice = advise(.0))]
     Request(#[from] RequestError),
+}
+
+/// Says what to change in a client that is set up for a Kafka older than 0.11.
+fn advise(err: &RequestError) -> &'static str {
+    match err {
+        RequestError::UnsupportedVersion { api, version, .. }
+            if version < api.versions().start() =>
+        {
+            ": upgrade the client, or set its protocol version to that of Kafka 0.11 or newer"
+        }
+        _ => "",
+    }
 }
 
 /// Names the protocol that a client speaks if it connected to the wrong port.

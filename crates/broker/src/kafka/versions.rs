@@ -9,21 +9,31 @@ use tidelog_types::BrokerId;
 /// Makes clients that know it use the transaction protocol V2 (KIP-890).
 const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
+/// The release of Kafka that Tidelog reports, because it serves that release's API versions. Admin
+/// tools hide the features that they think a broker is too old for.
+pub(super) const COMPATIBLE_RELEASE: &str = "3.9-IV0";
+
+/// The same release, as the feature level that newer tools read.
+const METADATA_VERSION: (&str, i16) = ("metadata.version", 21);
+
+const FEATURES: [(&str, i16); 2] = [METADATA_VERSION, TRANSACTION_VERSION];
+
 pub(super) fn supported() -> ApiVersionsResponse {
-    let (name, level) = TRANSACTION_VERSION;
+    let supported = |(name, level): (&str, i16)| SupportedFeature {
+        name: name.to_owned(),
+        min_version: 1,
+        max_version: level,
+    };
+    let finalized = |(name, level): (&str, i16)| FinalizedFeature {
+        name: name.to_owned(),
+        max_version_level: level,
+        min_version_level: level,
+    };
     ApiVersionsResponse {
         api_keys: ApiKey::ALL.iter().map(describe).collect(),
-        supported_features: vec![SupportedFeature {
-            name: name.to_owned(),
-            min_version: 1,
-            max_version: level,
-        }],
+        supported_features: FEATURES.map(supported).into(),
         finalized_features_epoch: 1,
-        finalized_features: vec![FinalizedFeature {
-            name: name.to_owned(),
-            max_version_level: level,
-            min_version_level: level,
-        }],
+        finalized_features: FEATURES.map(finalized).into(),
         ..Default::default()
     }
 }

@@ -23,7 +23,8 @@ const MESSAGE: &str = "this listener requires TLS, but the client connected in p
 pub(super) async fn reject(listener: Endpoint, io: BoxedIo) {
     let _ = match listener {
         Endpoint::Client | Endpoint::Internal => timeout(TIMEOUT, reject_grpc(io)).await,
-        Endpoint::Http | Endpoint::Sqs | Endpoint::Console | Endpoint::Registry => {
+        Endpoint::Sqs => timeout(TIMEOUT, crate::sqs::reject(io, MESSAGE)).await,
+        Endpoint::Http | Endpoint::Console | Endpoint::Registry => {
             timeout(TIMEOUT, reject_http(io)).await
         }
         // In Kafka's protocol and in AMQP, the first response has no field for a message.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tidelog_core::config::AuthorizationMode;
+use tidelog_core::Core;
 use tidelog_core::queues::{DeadLetterTarget, QueueSettings};
 
 use super::failure::Failure;
@@ -15,6 +15,12 @@ pub(super) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 pub(super) const VISIBILITY_SECONDS_MAX: u64 = 12 * 60 * 60;
 pub(super) const DELAY_SECONDS_MAX: u64 = 900;
 pub(super) const WAIT_SECONDS_MAX: u64 = 20;
+
+const ENCRYPTION: &str = "SqsManagedSseEnabled";
+
+/// The stored ARN of the dead-letter queue, if it has another region or account than the broker's.
+/// Terraform compares it with the one that it has set.
+const TARGET_ARN: &str = "sqs.deadLetterTargetArn";
 
 const RETENTION_MS_DEFAULT: u64 = 4 * 24 * 60 * 60 * 1_000;
 const RETENTION_SECONDS_MAX: u64 = 14 * 24 * 60 * 60;
@@ -52,7 +58,7 @@ pub(super) fn stored_number(settings: &QueueSettings, name: &str) -> u64 {
 pub(super) fn apply(
     settings: &mut QueueSettings,
     attributes: &Attributes,
-    authorization: AuthorizationMode,
+    core: &Core,
 ) -> Result<(), Failure> {
     for (name, value) in attributes {
         let wrong = |allowed: String| {
@@ -87,7 +93,7 @@ pub(super) fn apply(
                 None
             }
             "RedrivePolicy" => {
-                (settings.dead_letter, settings.delivery_limit) = redrive_policy(value)?;
+                set_redrive_policy(settings, value)?;
                 None
             }
             "FifoQueue" if value.eq_ignore_ascii_case(&settings.ordered.to_string()) => None,
@@ -105,16 +111,17 @@ pub(super) fn apply(
                 settings.attributes.remove(&format!("sqs.{name}"));
                 None
             }
-            "Policy" => Some(protection::policy(value, authorization)?),
+            "Policy" => Some(protection::policy(value, core.authorization())?),
             "RedriveAllowPolicy" => Some(protection::redrive_allow_policy(value)?),
             // Without a key, this has no effect on SQS either.
             "KmsDataKeyReusePeriodSeconds" => Some(number(60, 86_400)?.to_string()),
-            "SqsManagedSseEnabled" if value.is_empty() || one_of(["true", "false"])? == "false" => {
+            ENCRYPTION if value.is_empty() || one_of(["true", "false"])? == "false" => {
+                settings.attributes.remove(&format!("sqs.{name}"));
                 None
             }
-            "SqsManagedSseEnabled" | "KmsMasterKeyId" => {
-                return Err(protection::refuse_encryption(name));
-            }
+            ENCRYPTION if core.has_encrypted_disks() => Some(true.to_string()),
+            ENCRYPTION => return Err(protection::refuse_encryption()),
+            "KmsMasterKeyId" => return Err(protection::refuse_key()),
             _ => return Err(unknown(name)),
         };
         settings.attributes.extend(to_store.map(|value| (format!("sqs.{name}"), value)));
@@ -132,7 +139,7 @@ pub(super) fn apply(
 }
 
 /// The attributes that [`apply`] can set.
-pub(super) fn describe(settings: &QueueSettings) -> Attributes {
+pub(super) fn describe(settings: &QueueSettings, core: &Core) -> Attributes {
     let own = &STORED[..if settings.ordered { STORED.len() } else { 3 }];
     let mut attributes: Attributes =
         own.iter().map(|(name, _)| ((*name).into(), stored(settings, name).into())).collect();
@@ -140,7 +147,11 @@ pub(super) fn describe(settings: &QueueSettings) -> Attributes {
     for name in protection::OPTIONAL.into_iter().filter(|name| !stored(settings, name).is_empty()) {
         add(name, stored(settings, name).to_owned());
     }
-    add("SqsManagedSseEnabled", false.to_string());
+    // The queue may have come here from another cluster.
+    add(
+        ENCRYPTION,
+        (core.has_encrypted_disks() && stored(settings, ENCRYPTION) == "true").to_string(),
+    );
     add("VisibilityTimeout", (settings.lease_ms / 1_000).to_string());
     add(
         "MessageRetentionPeriod",
@@ -152,9 +163,12 @@ pub(super) fn describe(settings: &QueueSettings) -> Attributes {
     if let (DeadLetterTarget::Queue(target), Some(limit)) =
         (&settings.dead_letter, settings.delivery_limit)
     {
+        let given = settings.attributes.get(TARGET_ARN);
+        let given = given.filter(|given| name_in_arn(given).is_ok_and(|name| name == target));
+        let arn = given.cloned().unwrap_or_else(|| arn(target));
         add(
             "RedrivePolicy",
-            json!({"deadLetterTargetArn": arn(target), "maxReceiveCount": limit}).to_string(),
+            json!({"deadLetterTargetArn": arn, "maxReceiveCount": limit}).to_string(),
         );
     }
     attributes
@@ -164,9 +178,11 @@ pub(super) fn unknown(name: &str) -> Failure {
     Failure::new("InvalidAttributeName", format!("unknown attribute {:?}", format!("{name:.100}")))
 }
 
-fn redrive_policy(text: &str) -> Result<(DeadLetterTarget, Option<u64>), Failure> {
+fn set_redrive_policy(settings: &mut QueueSettings, text: &str) -> Result<(), Failure> {
+    settings.attributes.remove(TARGET_ARN);
     if text.is_empty() {
-        return Ok((DeadLetterTarget::Discard, None));
+        (settings.dead_letter, settings.delivery_limit) = (DeadLetterTarget::Discard, None);
+        return Ok(());
     }
     let policy: Value = serde_json::from_str(text).unwrap_or_default();
     let count = &policy["maxReceiveCount"];
@@ -174,11 +190,24 @@ fn redrive_policy(text: &str) -> Result<(DeadLetterTarget, Option<u64>), Failure
         .as_u64()
         .or_else(|| count.as_str()?.parse().ok())
         .filter(|it| (1..=1_000).contains(it));
-    match (policy["deadLetterTargetArn"].as_str(), count) {
-        (Some(arn), Some(_)) => Ok((DeadLetterTarget::Queue(name_in_arn(arn)?.to_owned()), count)),
-        _ => Err(Failure::invalid(
+    let (Some(given), Some(_)) = (policy["deadLetterTargetArn"].as_str(), count) else {
+        return Err(Failure::invalid(
             "RedrivePolicy must be JSON with deadLetterTargetArn, \
              and maxReceiveCount from 1 to 1000",
-        )),
-    }
+        ));
+    };
+    let name = name_in_arn(given)?;
+    (settings.dead_letter, settings.delivery_limit) =
+        (DeadLetterTarget::Queue(name.to_owned()), count);
+    settings
+        .attributes
+        .extend((given != arn(name)).then(|| (TARGET_ARN.to_owned(), given.to_owned())));
+    Ok(())
+}
+
+/// Like [`describe`], but equal for two ARNs of the same dead-letter queue.
+pub(super) fn comparable(settings: &QueueSettings, core: &Core) -> Attributes {
+    let mut settings = settings.clone();
+    settings.attributes.remove(TARGET_ARN);
+    describe(&settings, core)
 }

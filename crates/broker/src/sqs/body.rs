@@ -1,13 +1,16 @@
-//! Reads the body of a request, and bounds the memory that it takes once it is parsed.
+//! Reads the parameters of a request, and bounds the memory that they take once they are parsed.
 
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::body::Incoming;
+use hyper::http::request::Parts;
 use tidelog_core::limits::{SQS_CONTROL_BYTES_MAX, SQS_VALUES_MAX};
-use tidelog_core::{Core, Error, Limit, Reservation};
+use tidelog_core::{Core, Error, Limit, Reservation, Session};
 use tidelog_types::ErrorCode;
 
 use super::failure::Failure;
+use super::protocol::{Parameters, Protocol};
+use super::query;
 use crate::listener::http1;
 
 /// The largest request with messages. JSON can take six bytes for one byte of a message.
@@ -16,58 +19,49 @@ const SEND_BYTES_MAX: usize = 8 << 20;
 /// An upper bound on the memory of a parsed value, apart from its text.
 const VALUE_BYTES: usize = 128;
 
-/// Returns the body, and a reservation that also covers its parsed form.
+/// Returns the action, its parameters, and a reservation that also covers their parsed form.
+/// `action` is known beforehand only in the JSON protocol.
 pub(super) async fn read(
     core: &Core,
-    memory: Reservation,
+    session: &Session,
+    head: &Parts,
+    action: Option<&str>,
     incoming: &mut Incoming,
-    has_messages: bool,
-) -> Result<(Bytes, Reservation), Failure> {
-    let bytes_max = if has_messages { SEND_BYTES_MAX } else { SQS_CONTROL_BYTES_MAX };
-    let read = http1::read_body(core, incoming, bytes_max, memory);
-    let (body, mut memory) = read.await.map_err(read_failure)?;
-    let values = count_values(&body);
+) -> Result<(String, Parameters, Reservation), Failure> {
+    let sends = |action: &str| action.starts_with("SendMessage");
+    let may_send = action.is_none_or(sends) && session.may_write_somewhere();
+    let bytes_max = if may_send { SEND_BYTES_MAX } else { SQS_CONTROL_BYTES_MAX };
+    let read = http1::read_body(core, incoming, bytes_max, core.receive_memory(session.account()));
+    let (mut body, mut memory) = read.await.map_err(read_failure)?;
+    if let Some(form) = head.uri.query().filter(|_| action.is_none() && body.is_empty()) {
+        body = Bytes::copy_from_slice(form.as_bytes());
+    }
+    let values = Protocol::of(head).count_values(&body);
     if values > SQS_VALUES_MAX {
         return Err(Failure::invalid(format!(
-            "the request has {values} JSON values, but at most {SQS_VALUES_MAX} are allowed"
+            "the request has {values} values, but at most {SQS_VALUES_MAX} are allowed"
         )));
     } else if !memory.grow(values * VALUE_BYTES) {
         return Err(core.limits().refuse(Limit::ReceiveBytes).into());
     }
-    Ok((body, memory))
+    if let Some(action) = action {
+        return Ok((action.to_owned(), Parameters::Json(body), memory));
+    }
+    let (action, parameters) = query::parse(head.uri.path(), &body)?;
+    if !sends(&action) && body.len() > SQS_CONTROL_BYTES_MAX {
+        return Err(too_large(format!("the request has more than {SQS_CONTROL_BYTES_MAX} bytes")));
+    }
+    Ok((action, Parameters::Translated(parameters), memory))
 }
 
 fn read_failure(error: Error) -> Failure {
     match error.error_code() {
-        Ok(ErrorCode::MessageTooLarge) => {
-            Failure { status: StatusCode::PAYLOAD_TOO_LARGE, ..Failure::invalid(error.message) }
-        }
+        Ok(ErrorCode::MessageTooLarge) => too_large(error.message),
         Ok(ErrorCode::InvalidRequest) => Failure::invalid(error.message),
         _ => error.into(),
     }
 }
 
-/// An upper bound on the values in a JSON text. Every value but the first follows an opening
-/// bracket or a comma.
-fn count_values(json: &[u8]) -> usize {
-    let (mut values, mut is_in_string, mut bytes) = (1, false, json.iter());
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => is_in_string = !is_in_string,
-            b'\\' => _ = bytes.next(),
-            b'[' | b'{' | b',' if !is_in_string => values += 1,
-            _ => {}
-        }
-    }
-    values
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn punctuation_in_a_string_is_not_a_value() {
-        assert_eq!(count_values(br#"{"a":["1,2","[\",{\\"],"b":3}"#), 5);
-    }
+fn too_large(message: String) -> Failure {
+    Failure { status: StatusCode::PAYLOAD_TOO_LARGE, ..Failure::invalid(message) }
 }

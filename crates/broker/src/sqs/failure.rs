@@ -35,9 +35,9 @@ impl Failure {
         Self::new("UnsupportedOperation", format!("Tidelog does not support {feature}"))
     }
 
-    /// The error's code in the older query protocol. SDKs still report that one.
-    pub(super) fn query_error(&self) -> String {
-        let code = match self.kind {
+    /// The error's code in the query protocol.
+    pub(super) fn query_code(&self) -> String {
+        match self.kind {
             "QueueDoesNotExist" => "AWS.SimpleQueueService.NonExistentQueue".to_owned(),
             "QueueNameExists" => "QueueAlreadyExists".to_owned(),
             "BatchEntryIdsNotDistinct"
@@ -50,8 +50,12 @@ impl Failure {
                 format!("AWS.SimpleQueueService.{}", self.kind)
             }
             kind => kind.to_owned(),
-        };
-        format!("{code};{}", if self.status.is_server_error() { "Receiver" } else { "Sender" })
+        }
+    }
+
+    /// Who is at fault, in the words of the query protocol.
+    pub(super) fn fault(&self) -> &'static str {
+        if self.status.is_server_error() { "Receiver" } else { "Sender" }
     }
 }
 

@@ -128,8 +128,9 @@ pub(super) async fn receive(cx: &Context, request: Receive) -> Result<Value, Fai
     let system = [request.attribute_names, request.message_system_attribute_names].concat();
     let (ids, own) = (cx.message_ids()?, &request.message_attribute_names);
     let messages = queue.receive(options).await?.into_iter();
-    let messages: Vec<_> =
-        messages.map(|it| record::to_message(queue.queue(), ids, it, &system, own)).collect();
+    let messages: Vec<_> = messages
+        .map(|it| record::to_message(queue.queue(), ids, it, &system, own, cx.protocol))
+        .collect();
     Ok(if messages.is_empty() { json!({}) } else { json!({"Messages": messages}) })
 }
 

@@ -1,10 +1,11 @@
-//! The front end for Amazon SQS clients: AWS's JSON 1.0 protocol over HTTP/1.1. `docs/sqs.md` lists
-//! its differences from SQS.
+//! The front end for Amazon SQS clients: AWS's JSON 1.0 and query protocols over HTTP/1.1.
+//! `docs/sqs.md` lists its differences from SQS.
 //!
 //! This module reads a request, authenticates its client and passes it to the handler of its
 //! action. `queues`, `messages` and `move_tasks` have the handlers, `attributes` maps a queue's
 //! attributes to its settings, `protection` checks its policies and its encryption, and `record`
-//! maps a message to a record.
+//! maps a message to a record. The handlers speak JSON: `protocol` has the query protocol translated
+//! by `query` and `xml`.
 //!
 //! Unknown members of a request are ignored, because newer SDKs add them.
 //!
@@ -17,8 +18,11 @@ mod failure;
 mod messages;
 mod move_tasks;
 mod protection;
+mod protocol;
+mod query;
 mod queues;
 mod record;
+mod xml;
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -29,18 +33,19 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::header::HOST;
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::TokioIo;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tidelog_auth::Credentials;
 use tidelog_core::queues::{Access, QualifiedName, QueueHandle, Queues};
-use tidelog_core::{Authenticator, Core};
+use tidelog_core::{Authenticator, BoxedIo, Core};
 use tracing::debug;
 
 use self::failure::Failure;
 pub(crate) use self::move_tasks::MoveTasks;
+use self::protocol::{Parameters, Protocol};
 use self::record::MessageIds;
 use crate::listener::{Accepted, http1};
 
@@ -53,6 +58,7 @@ struct Context {
     core: Arc<Core>,
     queues: Queues,
     move_tasks: MoveTasks,
+    protocol: Protocol,
     /// The scheme and the authority by which the client has reached the broker.
     origin: String,
     /// The header `X-Amzn-Trace-Id`, in which an instrumented SDK sends its trace context.
@@ -83,23 +89,25 @@ pub(crate) async fn serve(core: Arc<Core>, move_tasks: MoveTasks, accepted: Acce
     }
 }
 
+/// Refuses one request on a connection that is not secure enough, in the request's protocol.
+pub(crate) async fn reject(io: BoxedIo, reason: &str) {
+    let service = hyper::service::service_fn(|request: Request<Incoming>| async {
+        let (head, mut incoming) = request.into_parts();
+        http1::discard(&mut incoming).await;
+        let failure = Failure::new("InvalidSecurity", reason);
+        Ok::<_, Infallible>(Protocol::of(&head).respond(Err(failure), "0"))
+    });
+    let _ = http1::builder().keep_alive(false).serve_connection(TokioIo::new(io), service).await;
+}
+
 impl Connection {
     async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let response = Response::builder()
-            .header(CONTENT_TYPE, "application/x-amz-json-1.0")
-            .header("x-amzn-requestid", self.request_id());
         let (head, mut incoming) = request.into_parts();
-        let (response, body) = match self.call(&head, &mut incoming).await {
-            Ok(body) => (response.status(StatusCode::OK), body),
-            Err(failure) => {
-                http1::discard(&mut incoming).await;
-                let response = response.header("x-amzn-query-error", failure.query_error());
-                let kind = format!("com.amazonaws.sqs#{}", failure.kind);
-                let body = json!({"__type": kind, "message": failure.message});
-                (response.status(failure.status), body)
-            }
-        };
-        response.body(body.to_string().into()).expect("the headers are ASCII")
+        let outcome = self.call(&head, &mut incoming).await;
+        if outcome.is_err() {
+            http1::discard(&mut incoming).await;
+        }
+        Protocol::of(&head).respond(outcome, &self.request_id())
     }
 
     /// Applications log this id, and some fail without it.
@@ -109,33 +117,28 @@ impl Connection {
         format!("{broker}-{}-{}", self.core.now().0, REQUESTS.fetch_add(1, Ordering::Relaxed))
     }
 
-    async fn call(&self, head: &Parts, body: &mut Incoming) -> Result<Value, Failure> {
+    /// Returns the action and its result.
+    async fn call(&self, head: &Parts, body: &mut Incoming) -> Result<(String, Value), Failure> {
         let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
-        let action = text("x-amz-target").and_then(|target| target.strip_prefix("AmazonSQS."));
-        let Some(action) = action.filter(|_| head.method == Method::POST) else {
-            return Err(Failure::unsupported(
-                "the XML query protocol: use an SDK that speaks AWS JSON 1.0",
-            ));
-        };
+        let protocol = Protocol::of(head);
+        let action = protocol.check(head)?;
         let session = self
             .authenticator
             .login(credentials(&head.headers), text("user-agent").unwrap_or_default())
             .await?;
         let _call = self.core.count(session.account(), tidelog_core::Limit::Calls)?;
-        let memory = self.core.receive_memory(session.account());
-        let has_messages = action.starts_with("SendMessage") && session.may_write_somewhere();
-        let (body, _memory) = body::read(&self.core, memory, body, has_messages).await?;
+        let (action, parameters, _memory) =
+            body::read(&self.core, &session, head, action, body).await?;
         let cx = Context {
             core: Arc::clone(&self.core),
             queues: session.queues(),
             move_tasks: self.move_tasks.clone(),
+            protocol,
             origin: format!("{}://{}", self.scheme, text(HOST.as_str()).unwrap_or("localhost")),
             trace: text("x-amzn-trace-id").filter(|trace| !trace.is_empty()).map(str::to_owned),
         };
-        let handling = dispatch(&cx, action, &body)?;
-        // The reservation now stands for the parsed request.
-        drop(body);
-        handling.await
+        let result = dispatch(&cx, &action, parameters)?.await?;
+        Ok((action, result))
     }
 }
 
@@ -149,14 +152,14 @@ fn credentials(headers: &HeaderMap) -> Option<Result<Credentials, tidelog_auth::
 fn dispatch<'a>(
     cx: &'a Context,
     action: &str,
-    body: &[u8],
+    parameters: Parameters,
 ) -> Result<BoxFuture<'a, Result<Value, Failure>>, Failure> {
     macro_rules! handlers {
         ($($action:literal => $handler:path,)*) => {
             match action {
                 $($action => {
                     cx.core.sqs_counters().count_request($action);
-                    Ok($handler(cx, serde_json::from_slice(body)?).boxed())
+                    Ok($handler(cx, parameters.parse()?).boxed())
                 })*
                 "AddPermission" | "RemovePermission" => {
                     Err(Failure::unsupported(&format!("{action}: use ACLs")))
@@ -204,6 +207,16 @@ impl Context {
     fn url(&self, queue: &QueueHandle) -> String {
         format!("{}/{ACCOUNT}/{}", self.origin, queue.queue().name.name)
     }
+}
+
+/// Translates a request of the query protocol to JSON, and that back to XML, for the fuzz tests.
+///
+/// # Errors
+/// With the XML of the refusal, if the form is malformed.
+#[doc(hidden)]
+pub fn echo_sqs_query(form: &[u8]) -> Result<String, String> {
+    let (_, parameters) = query::parse("/", form).map_err(|failure| xml::error(&failure, ""))?;
+    Ok(xml::response("Echo", &serde_json::json!({"Body": parameters.to_string()}), ""))
 }
 
 fn arn(name: &str) -> String {

@@ -1,16 +1,21 @@
 //! The queue attributes that protect a queue on Amazon SQS: its policies and its encryption.
 //!
-//! Tidelog enforces no policy and encrypts no data. It accepts a value only if the queue already
+//! Tidelog enforces no access policy and encrypts no data. It accepts a value only if the queue
 //! behaves as that value says, so that a set-up script never believes in a missing protection.
 
 use serde_json::Value;
 use tidelog_core::config::AuthorizationMode;
+use tidelog_core::queues::RedriveSources;
 
 use super::failure::Failure;
+use super::name_in_arn;
 
 /// The attributes that are absent unless they are set. An empty value removes one.
 pub(super) const OPTIONAL: [&str; 4] =
     ["Policy", "RedriveAllowPolicy", "KmsMasterKeyId", "KmsDataKeyReusePeriodSeconds"];
+
+/// The most queues that a `RedriveAllowPolicy` names, as in SQS.
+const SOURCES_MAX: usize = 10;
 
 /// Bounds the memory of a parsed policy.
 const POLICY_BYTES_MAX: usize = 20 << 10;
@@ -39,24 +44,33 @@ pub(super) fn policy(text: &str, authorization: AuthorizationMode) -> Result<Str
     Ok(policy.to_string())
 }
 
-/// Returns a `RedriveAllowPolicy` in compact form, if it restricts nothing.
+/// Returns a `RedriveAllowPolicy` in compact form.
 pub(super) fn redrive_allow_policy(text: &str) -> Result<String, Failure> {
-    let policy = parse("RedriveAllowPolicy", text)?;
-    if policy["redrivePermission"] == "allowAll" {
-        return Ok(policy.to_string());
-    }
-    Err(Failure::unsupported(
-        "a RedriveAllowPolicy other than allowAll, because it would not be enforced: \
-         limit Write on the dead-letter queue's topic with ACLs instead",
-    ))
+    let policy = parse("RedriveAllowPolicy", text)?.to_string();
+    let sources = RedriveSources::parse(&policy).filter(|it| it.arns().len() <= SOURCES_MAX);
+    let sources = sources.ok_or_else(|| {
+        let needs =
+            "the redrivePermission allowAll or denyAll, or byQueue and 1 to 10 sourceQueueArns";
+        malformed("RedriveAllowPolicy", needs)
+    })?;
+    sources.arns().iter().try_for_each(|arn| name_in_arn(arn).map(drop))?;
+    Ok(policy)
 }
 
-/// The error for an attribute that turns encryption on.
-pub(super) fn refuse_encryption(name: &str) -> Failure {
-    Failure::unsupported(&format!(
-        "server-side encryption ({name}), because brokers store messages unencrypted: \
-         encrypt their disks instead"
-    ))
+/// The error for `SqsManagedSseEnabled`, while nothing is known to be encrypted.
+pub(super) fn refuse_encryption() -> Failure {
+    Failure::unsupported(
+        "SqsManagedSseEnabled on this broker, which stores messages unencrypted: encrypt the \
+         brokers' disks, and then set storage.encrypted_disks",
+    )
+}
+
+/// The error for `KmsMasterKeyId`.
+pub(super) fn refuse_key() -> Failure {
+    Failure::unsupported(
+        "KmsMasterKeyId, because brokers use no such key: encrypt their disks, and use \
+         SqsManagedSseEnabled",
+    )
 }
 
 fn parse(name: &str, text: &str) -> Result<Value, Failure> {

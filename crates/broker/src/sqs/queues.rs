@@ -81,8 +81,10 @@ pub(super) async fn create(cx: &Context, request: Named) -> Result<Value, Failur
     add_tags(&mut settings, request.tags);
     let queue =
         cx.queues.declare(&NewQueue::new(QualifiedName::new("", name), settings.clone())).await?;
-    let (wanted, current) =
-        (attributes::describe(&settings), attributes::describe(&queue.queue().settings));
+    let (wanted, current) = (
+        attributes::comparable(&settings, &cx.core),
+        attributes::comparable(&queue.queue().settings, &cx.core),
+    );
     if let Some(name) =
         request.attributes.keys().find(|name| wanted.get(*name) != current.get(*name))
     {
@@ -125,7 +127,8 @@ pub(super) async fn purge(cx: &Context, request: OnQueue) -> Result<Value, Failu
 pub(super) async fn get_attributes(cx: &Context, request: OnQueue) -> Result<Value, Failure> {
     let handle = cx.open(&request.queue_url, Access::Describe).await?;
     let is_wanted = |name: &str| request.attribute_names.iter().any(|it| it == name || it == "All");
-    let (queue, mut all) = (handle.queue(), attributes::describe(&handle.queue().settings));
+    let (queue, mut all) =
+        (handle.queue(), attributes::describe(&handle.queue().settings, &cx.core));
     all.insert("QueueArn".to_owned(), arn(&queue.name.name));
     for name in ["CreatedTimestamp", "LastModifiedTimestamp"] {
         all.insert(name.to_owned(), (queue.created.0 / 1_000).to_string());
@@ -207,7 +210,7 @@ async fn apply(
     settings: &mut QueueSettings,
     given: &Attributes,
 ) -> Result<(), Failure> {
-    attributes::apply(settings, given, cx.core.authorization())?;
+    attributes::apply(settings, given, &cx.core)?;
     let (DeadLetterTarget::Queue(name), true) =
         (&settings.dead_letter, given.contains_key("RedrivePolicy"))
     else {

@@ -15,6 +15,7 @@ use tidelog_proto::v1::{QueueDelivery, Receipt, Record};
 use tidelog_types::queue;
 
 use super::failure::Failure;
+use super::protocol::Protocol;
 use super::{ACCOUNT, arn};
 
 const TYPES: &str = "sqs.types";
@@ -69,17 +70,17 @@ impl Attributes {
     }
 
     /// Reads the attributes of a record from any protocol.
-    fn of(record: &Record) -> Self {
+    fn of(record: &Record, protocol: Protocol) -> Self {
         let types: BTreeMap<String, String> = header(record, TYPES)
             .and_then(|json| serde_json::from_slice(json).ok())
             .unwrap_or_default();
         let attributes =
             record.headers.iter().filter(|it| !is_reserved(&it.name)).filter_map(|it| {
                 let value = it.value.clone().filter(|value| !value.is_empty())?;
-                let is_text = std::str::from_utf8(&value).is_ok();
+                let is_text = as_text(&value, protocol).is_some();
                 let stored = types.get(&it.name).filter(|kind| is_text || is_binary(kind));
                 let kind = stored.map_or(if is_text { "String" } else { "Binary" }, String::as_str);
-                Some((it.name.clone(), (kind.to_owned(), value)))
+                Some((printable(&it.name, protocol), (printable(kind, protocol), value)))
             });
         Self(attributes.collect())
     }
@@ -193,19 +194,17 @@ pub(super) fn to_message(
     delivery: QueueDelivery,
     system: &[String],
     own: &[String],
+    protocol: Protocol,
 ) -> Value {
     let (receipt, record) =
         (delivery.receipt.unwrap_or_default(), delivery.record.clone().unwrap_or_default());
-    let mut attributes = Attributes::of(&record);
+    let mut attributes = Attributes::of(&record, protocol);
     attributes.0.retain(|name, _| own.iter().any(|pattern| selects(pattern, name)));
-    let body = String::from_utf8(record.value.clone().unwrap_or_default().into()).unwrap_or_else(
-        |binary| {
-            attributes
-                .0
-                .insert("tidelog-encoding".to_owned(), ("String".to_owned(), "base64".into()));
-            BASE64.encode(binary.as_bytes())
-        },
-    );
+    let value = record.value.as_deref().unwrap_or_default();
+    let body = as_text(value, protocol).map(str::to_owned).unwrap_or_else(|| {
+        attributes.0.insert("tidelog-encoding".to_owned(), ("String".to_owned(), "base64".into()));
+        BASE64.encode(value)
+    });
     let Receipt { partition, offset, lease_id } = receipt;
     let id = ids.of_dead_letter(&record).unwrap_or_else(|| ids.at(queue.id, partition, offset));
     let mut message = json!({
@@ -282,6 +281,17 @@ fn selects(pattern: &str, name: &str) -> bool {
 /// SQS allows the characters of XML in bodies and attributes.
 pub(super) const fn is_allowed(character: char) -> bool {
     matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
+}
+
+/// The text of bytes from any protocol, if a response can carry it. XML lacks most control characters.
+fn as_text(bytes: &[u8], protocol: Protocol) -> Option<&str> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    (protocol == Protocol::Json || text.chars().all(is_allowed)).then_some(text)
+}
+
+/// A name as the response will have it, so that the digest of the attributes matches.
+fn printable(name: &str, protocol: Protocol) -> String {
+    name.replace(|character| protocol == Protocol::Query && !is_allowed(character), "\u{fffd}")
 }
 
 fn check_name(name: &str) -> Result<(), &'static str> {

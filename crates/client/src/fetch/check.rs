@@ -42,6 +42,7 @@ pub(crate) struct Fetched {
 struct Decoding {
     records: Records,
     left: u32,
+    compression: crate::Compression,
     /// The offset that the next record must have, or `None` in a compacted batch.
     expected: Option<Offset>,
 }
@@ -161,6 +162,7 @@ impl Fetched {
                     key: record.key,
                     value: record.value,
                     headers: record.headers,
+                    compression: current.compression,
                 });
             }
         }
@@ -183,7 +185,8 @@ impl Fetched {
         let records = records.map_err(|source| self.corrupt(self.decoded_end(), source))?;
         let (info, left) = (batch.info(), batch.view().records_held());
         self.leader_epoch = batch.view().leader_epoch();
-        Ok(Decoding { records, left, expected: (left == info.count).then_some(info.base_offset) })
+        let expected = (left == info.count).then_some(info.base_offset);
+        Ok(Decoding { records, left, compression: crate::Compression::of(info.codec), expected })
     }
 
     fn corrupt(&self, offset: Offset, source: BatchError) -> ReadError {

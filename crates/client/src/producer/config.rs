@@ -36,6 +36,18 @@ pub enum Compression {
     Snappy,
 }
 
+impl Compression {
+    pub(crate) const fn of(codec: Codec) -> Self {
+        match codec {
+            Codec::None => Self::None,
+            Codec::Lz4 => Self::Lz4,
+            Codec::Zstd => Self::Zstd,
+            Codec::Gzip => Self::Gzip,
+            Codec::Snappy => Self::Snappy,
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Config {
     pub(super) linger: Duration,

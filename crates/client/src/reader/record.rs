@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tidelog_types::batch::Header;
 use tidelog_types::{InvalidTopicName, Offset, PartitionId, Timestamp, TopicName, TopicPartition};
 
-use crate::{IntoTopicName, Record};
+use crate::{Compression, IntoTopicName, Record};
 
 /// A record read from a partition.
 ///
@@ -27,6 +27,9 @@ pub struct ReadRecord {
     pub value: Option<Bytes>,
     /// The headers, in the order in which the producer added them.
     pub headers: Vec<Header>,
+    /// The codec of the batch that the record arrived in. It is `None` for queues and reads by key,
+    /// whose records the broker decodes.
+    pub compression: Compression,
 }
 
 impl ReadRecord {
@@ -46,7 +49,8 @@ impl ReadRecord {
     pub fn from_record(record: Record, offset: Offset) -> Result<Self, InvalidTopicName> {
         let Record { topic, partition, key, value, headers, timestamp } = record;
         let (partition, timestamp) = (partition.unwrap_or_default(), timestamp.unwrap_or_default());
-        Ok(Self { topic: topic?, partition, offset, timestamp, key, value, headers })
+        let compression = Compression::None;
+        Ok(Self { topic: topic?, partition, offset, timestamp, key, value, headers, compression })
     }
 
     /// Returns the record's topic and partition.
@@ -92,6 +96,7 @@ impl ReadRecord {
             key: record.key,
             value: record.value,
             headers: headers.collect(),
+            compression: Compression::None,
         })
     }
 }

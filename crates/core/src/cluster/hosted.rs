@@ -40,6 +40,8 @@ pub(crate) struct Replica {
 pub(crate) struct BatchRules {
     /// The maximum batch size.
     pub(crate) batch_bytes_max: usize,
+    /// The codec that the leader gives every batch, if the topic has a `compression.type`.
+    pub(crate) codec: Option<tidelog_types::batch::Codec>,
     /// The log size from which the partition refuses records.
     pub(crate) log_bytes_max: Option<u64>,
     /// Whether every record must have a key, because the topic is compacted.

@@ -365,6 +365,8 @@ keys! {
     "The segment size of the metadata log and the group coordinators' logs. Each new segment starts with a snapshot. A small value causes frequent snapshots, and a large one slows startup."
     "storage.free_min": ByteSize = storage.free_min in "0B" to "1024GiB";
     "The broker rejects records while the disk of `data_dir` has less free space than this. Reads, deletions and metadata changes continue. 0 disables the check. If the value is too low, the disk can still fill up, which stops replicas."
+    "storage.encrypted_disks": bool = encrypted_disks;
+    "Your statement that the disks of all brokers, and any object store, are encrypted. Tidelog encrypts nothing itself. Only with this do [SQS queues](sqs.md#policies-and-encryption) accept `SqsManagedSseEnabled`."
     "storage.clean_every": Span = storage.clean_every in "100ms" to "10m";
     "The interval between checks for segments that retention or trimming allows to be deleted. A short interval costs CPU, and a long one frees disk space late."
     "storage.spares_max": u32 = storage.spares_max in "0" to "1024";

@@ -42,6 +42,8 @@ pub struct Settings {
     pub capacity: CapacityConfig,
     /// The keys in `listener.sqs`.
     pub sqs: OptionalListener,
+    /// `storage.encrypted_disks`.
+    pub encrypted_disks: bool,
     /// The keys in `listener.console`, except for its host.
     pub console: OptionalListener,
     /// `listener.console.host`.

@@ -26,6 +26,12 @@ pub enum Lookup {
     /// The end offset of a leader epoch. For an epoch older than any that the log still records,
     /// this is the start offset of the oldest recorded epoch.
     EpochEnd(Term),
+    /// The first offset on the leader's disk (KIP-405).
+    #[doc(hidden)]
+    EarliestLocal,
+    /// The last offset in the object store (KIP-1005).
+    #[doc(hidden)]
+    LatestTiered,
 }
 
 /// The result of a [`Lookup`].
@@ -64,6 +70,10 @@ impl Session {
             let found = match lookup {
                 Lookup::Earliest => Some((view.progress.log_start, None)),
                 Lookup::Latest => Some((end, None)),
+                Lookup::EarliestLocal => Some((partition.local_start(), None)),
+                Lookup::LatestTiered => {
+                    partition.archive().extent.end.0.checked_sub(1).map(|last| (Offset(last), None))
+                }
                 Lookup::Time(time) => find_time(&partition, view, time).await?.and_then(by_time),
                 Lookup::MaxTimestamp => find_newest(&partition, view).await?.and_then(by_time),
                 Lookup::EpochEnd(epoch) if epoch > term => None,

@@ -2,15 +2,15 @@
 //!
 //! A batch takes its share of the in-flight budget first, so batches that wait for validation count
 //! against the broker's memory limit. Uncompressed batches are validated on the spot. Compressed
-//! ones are validated on the blocking threads, because decompression can take longer than Raft
-//! heartbeats can wait.
+//! ones, and those that get another codec, are validated on the blocking threads, because that can
+//! take longer than Raft heartbeats can wait.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
 use tidelog_state::metadata::ContentRules;
-use tidelog_state::partition::RESTORE_REVISION;
+use tidelog_state::partition::{FirstSequence, RESTORE_REVISION};
 use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Invalid, Rules};
 use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, canary, queue};
@@ -29,6 +29,9 @@ use crate::{Account, Core, Limit, Pool, Reservation, limits};
 const INLINE_COMPRESSED_BYTES_MAX: usize = 8 << 10;
 const INLINE_DECOMPRESSED_BYTES_MAX: usize = 128 << 10;
 
+/// The most bytes of records that an async worker gives another codec. Compression is far slower.
+const INLINE_RECOMPRESSED_BYTES_MAX: usize = 4 << 10;
+
 /// A batch that has a memory reservation on the partition's leader, but is not validated yet.
 pub(crate) struct Reserved {
     pub(crate) cluster: Arc<Cluster>,
@@ -43,6 +46,8 @@ pub(crate) struct Reserved {
     pub(crate) producer: Option<ProducerIdentity>,
     /// The offset at which the batch must start, if its writer depends on that.
     pub(crate) base_offset: Option<Offset>,
+    /// Where the batch's producer may start, if the partition does not know it.
+    pub(crate) first_sequence: FirstSequence,
     /// What the topic requires of the contents of the records. The caller checks that.
     pub(crate) content: Option<ContentRules>,
     batch: Bytes,
@@ -88,6 +93,7 @@ impl Reserved {
             Writer::Mirror(_) => {
                 topic_rules.batch_bytes_max = limits::BATCH_BYTES_MAX;
                 topic_rules.log_bytes_max = None;
+                topic_rules.codec = None;
                 (None, false, false)
             }
             Writer::Producer { .. } if topic_rules.is_versioned => return Err(versioned(&replica)),
@@ -117,8 +123,10 @@ impl Reserved {
         let producer =
             info.map(|info| ProducerIdentity::new(info.producer_id, info.producer_epoch));
         require_feature_level(&cluster, codec)?;
+        // Reserve for another codec now. A batch that failed later would let the next one overtake it.
+        let bytes = rules.stored_bytes_max(codec, batch.len());
         let reserve = |pool: &Pool, limit| {
-            pool.reserve(account, batch.len()).ok_or_else(|| {
+            pool.reserve(account, bytes).ok_or_else(|| {
                 core.counters.produce_throttled.add(1);
                 core.limits.refuse(limit)
             })
@@ -135,6 +143,7 @@ impl Reserved {
             deadline,
             producer,
             base_offset,
+            first_sequence: FirstSequence::Zero,
             content: topic_rules.content,
             batch,
             codec,
@@ -153,6 +162,12 @@ impl Reserved {
                 return None;
             }
             rules.decompressed_bytes_max = INLINE_DECOMPRESSED_BYTES_MAX;
+        }
+        if rules.other_codec(self.codec).is_some() {
+            if self.batch.len() > INLINE_RECOMPRESSED_BYTES_MAX {
+                return None;
+            }
+            rules.decompressed_bytes_max = INLINE_RECOMPRESSED_BYTES_MAX;
         }
         match batch::validate_each(self.batch.clone(), &rules, limits::RECORD_ERRORS_MAX) {
             Err(Invalid { error: BatchError::TooLarge { .. }, .. }) if is_compressed => None,
@@ -179,11 +194,17 @@ impl Reserved {
     async fn validate_compressed(&self, core: &Core) -> Result<Batch, AppendError> {
         let mut small = self.rules;
         small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
-        let validated = match self.validate_in(core, &core.validation_slots, small).await? {
-            Err(Invalid { error: BatchError::TooLarge { .. }, .. }) => {
+        let is_small =
+            self.codec != Codec::None || self.batch.len() <= small.decompressed_bytes_max;
+        let first = match is_small {
+            true => Some(self.validate_in(core, &core.validation_slots, small).await?),
+            false => None,
+        };
+        let validated = match first {
+            None | Some(Err(Invalid { error: BatchError::TooLarge { .. }, .. })) => {
                 self.validate_in(core, &core.decompression_slots, self.rules).await?
             }
-            validated => validated,
+            Some(validated) => validated,
         };
         validated.map_err(|invalid| match invalid.error {
             // The compressed size was checked earlier, so it is the decompressed size that is too
@@ -273,6 +294,7 @@ fn rules(core: &Core, topic: BatchRules) -> Rules {
     };
     let mut rules = Rules::new(batch_bytes_max, decompressed_bytes_max);
     rules.needs_keys = needs_keys;
+    rules.codec = topic.codec;
     rules.placement = topic.placement.filter(|_| !canary!(MisplacedKeyAccepted));
     if topic.is_for_queues {
         rules.record_bytes_max = queue::RECORD_BYTES_MAX - queue::DEAD_LETTER_HEADER_BYTES;

@@ -58,7 +58,16 @@ impl QueuedBatch {
         number: Option<TransactionNumber>,
     ) -> Result<Self, Error> {
         let Reserved {
-            cluster, replica, term, memory, deadline, base_offset, rules, writer, ..
+            cluster,
+            replica,
+            term,
+            mut memory,
+            deadline,
+            base_offset,
+            first_sequence,
+            rules,
+            writer,
+            ..
         } = reserved;
         assert!(rules.is_transactional || number.is_none(), "only a transaction has a number");
         let partition = replica.partition().ok_or_else(|| cluster.not_leader(replica.group))?;
@@ -67,15 +76,18 @@ impl QueuedBatch {
         let records = batch.view().records_held();
         let ack_at = apply_rate_limit(core, &replica, info.bytes as usize);
         let ack_at = ack_at.inspect_err(|_| core.counters.produce_throttled.add(1))?;
+        // A batch that gets another codec has reserved memory for the worst case.
+        memory.0.shrink_to(info.bytes as usize);
+        memory.1.shrink_to(info.bytes as usize);
         let pending = match (writer, base_offset) {
             (Writer::Mirror(revision), _) => partition.enqueue_mirrored(revision, batch, memory),
             _ if rules.is_transactional => {
-                partition.enqueue_transactional(batch.into_bytes(), info, number, memory)
+                partition.enqueue_transactional_from(batch, number, first_sequence, memory)
             }
             (_, Some(base_offset)) => {
                 partition.enqueue_at(base_offset, batch.into_bytes(), info, memory)
             }
-            (_, None) => partition.enqueue(batch.into_bytes(), info, memory),
+            (_, None) => partition.enqueue_from(batch, first_sequence, memory),
         };
         let pending = pending.map_err(|err| propose_error(core, &cluster, replica.group, &err))?;
         let queued_at = Instant::now();

@@ -2,7 +2,7 @@
 //!
 //! A batch is admitted (`admission`), queued at its partition in arrival order (`order`), and
 //! acknowledged once a quorum has written it. Its bytes are not copied unless its header must be
-//! corrected. `records` encodes batches for the clients that cannot, and works on any broker.
+//! corrected, or its topic wants another codec. `records` encodes batches for the clients that cannot, and works on any broker.
 
 mod admission;
 mod order;
@@ -16,6 +16,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use tidelog_proto::v1::{Appended, Error, InitProducerRequest, InitProducerResponse};
+use tidelog_state::partition::FirstSequence;
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch};
 use tokio::task::coop::consume_budget;
@@ -86,7 +87,7 @@ impl Appender {
         transaction: Option<InTransaction<'_>>,
         timeout_ms: u32,
     ) -> impl Future<Output = Result<Appended, Error>> + Send + use<> {
-        let admitted = self.admit(at, batch, transaction, timeout_ms);
+        let admitted = self.admit(at, batch, transaction, FirstSequence::Zero, timeout_ms);
         acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended).err_into()
     }
 
@@ -121,6 +122,20 @@ impl Appender {
         transaction: Option<InTransaction<'_>>,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Ack, AppendError>> {
+        self.append_from(at, batch, transaction, FirstSequence::Zero, deadline).await
+    }
+
+    /// Like [`Appender::append_with_record_errors`], but a producer that the partition does not
+    /// know may begin at `start`.
+    #[doc(hidden)]
+    pub async fn append_from(
+        &mut self,
+        at: PartitionRef<'_>,
+        batch: Bytes,
+        transaction: Option<InTransaction<'_>>,
+        start: FirstSequence,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Ack, AppendError>> {
         let mut backoff = limits::Backoff::default();
         loop {
             // One request can have thousands of batches, which this task may have to decompress.
@@ -128,7 +143,7 @@ impl Appender {
             std::future::poll_fn(|cx| self.validations.poll_ready(cx)).await;
             let left = deadline.saturating_duration_since(Instant::now()).min(limits::TIMEOUT_MAX);
             let admitted =
-                self.admit(at, batch.clone(), transaction, (left.as_millis() as u32).max(1));
+                self.admit(at, batch.clone(), transaction, start, (left.as_millis() as u32).max(1));
             let is_limited = matches!(&admitted, Err(Rejected::Because(failed)) if failed.error.error_code() == Ok(ErrorCode::ResourceExhausted));
             if !is_limited || !backoff.wait(deadline).await {
                 return acknowledge(self.session.clone(), admitted).boxed();
@@ -141,6 +156,7 @@ impl Appender {
         at: PartitionRef<'_>,
         batch: Bytes,
         transaction: Option<InTransaction<'_>>,
+        start: FirstSequence,
         timeout_ms: u32,
     ) -> Result<Admitted, Rejected> {
         let session = &self.session;
@@ -152,7 +168,8 @@ impl Appender {
             return Err(Rejected::Unknown { cluster, topic, partition: at.partition, topic_id });
         };
         let bytes = batch.len();
-        let admission = Admission::new(session, cluster, group, batch, transaction, deadline)?;
+        let mut admission = Admission::new(session, cluster, group, batch, transaction, deadline)?;
+        admission.reserved.first_sequence = start;
         let admitted = self.validations.admit(session, admission).map_err(Rejected::Because)?;
         session.charge(QuotaKey::ProduceRate, bytes);
         Ok(admitted)

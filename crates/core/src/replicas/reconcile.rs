@@ -262,6 +262,7 @@ fn wanted(cluster: &Cluster, scope: Scope<'_>) -> Vec<Wanted> {
             config: partition_config(machine, group).expect("a live partition is of a known topic"),
             rules: BatchRules {
                 batch_bytes_max: config.batch_bytes_max as usize,
+                codec: machine.topic_codec(topic.id),
                 log_bytes_max: machine.partition_bytes_max(topic.id),
                 needs_keys: config.compaction.is_some(),
                 is_durable: config.durability == tidelog_types::Durability::Fsync,

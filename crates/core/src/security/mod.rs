@@ -119,6 +119,13 @@ impl Core {
         self.config.security.authorization
     }
 
+    /// Whether the operator has stated that the disks are encrypted.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_encrypted_disks(&self) -> bool {
+        self.config.encrypted_disks
+    }
+
     /// The security tables. Fails with a retriable error until the broker has caught up.
     pub(crate) fn security_tables(&self) -> Result<Arc<SecurityTables>, crate::Error> {
         let tables = self.security.tables.borrow().clone();

@@ -1,4 +1,4 @@
-//! `CreateAcls`, versions 1 to 3.
+//! `CreateAcls`, versions 0 to 3.
 
 use crate::schema::structs;
 
@@ -9,7 +9,7 @@ structs! {
     AclCreation {
         resource_type: i8,
         resource_name: String,
-        resource_pattern_type: i8 = 3,
+        resource_pattern_type: i8 [1..] = 3,
         principal: String,
         host: String,
         operation: i8,

@@ -1,4 +1,4 @@
-//! `CreateTopics`, versions 2 to 7.
+//! `CreateTopics`, versions 0 to 7.
 
 use crate::schema::structs;
 use crate::{ApiKey, Message, Uuid};
@@ -7,7 +7,7 @@ structs! {
     CreateTopicsRequest {
         topics: Vec<CreatableTopic>,
         timeout_ms: i32 = 60000,
-        validate_only: bool,
+        validate_only: bool [1..],
     }
     CreatableTopic {
         name: String,
@@ -25,14 +25,14 @@ structs! {
         value: Option<String>,
     }
     CreateTopicsResponse {
-        throttle_time_ms: i32,
+        throttle_time_ms: i32 [2..],
         topics: Vec<CreatableTopicResult>,
     }
     CreatableTopicResult {
         name: String,
         topic_id: Uuid [7..],
         error_code: i16,
-        error_message: Option<String>,
+        error_message: Option<String> [1..],
         num_partitions: i32 [5..] = -1,
         replication_factor: i16 [5..] = -1,
         configs: Option<Vec<CreatableTopicConfigs>> [5..] = Some(Vec::new()),
@@ -48,7 +48,7 @@ structs! {
     /// construct that struct, so it cannot get another field.
     #[non_exhaustive]
     TaggedResponse {
-        throttle_time_ms: i32,
+        throttle_time_ms: i32 [2..],
         topics: Vec<TaggedResult>,
     }
     #[non_exhaustive]
@@ -56,7 +56,7 @@ structs! {
         name: String,
         topic_id: Uuid [7..],
         error_code: i16,
-        error_message: Option<String>,
+        error_message: Option<String> [1..],
         topic_config_error_code: i16 [5..] tag 0,
         num_partitions: i32 [5..] = -1,
         replication_factor: i16 [5..] = -1,

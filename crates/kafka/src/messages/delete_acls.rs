@@ -1,4 +1,4 @@
-//! `DeleteAcls`, versions 1 to 3.
+//! `DeleteAcls`, versions 0 to 3.
 
 use crate::schema::structs;
 
@@ -9,7 +9,7 @@ structs! {
     DeleteAclsFilter {
         resource_type_filter: i8,
         resource_name_filter: Option<String>,
-        pattern_type_filter: i8 = 3,
+        pattern_type_filter: i8 [1..] = 3,
         principal_filter: Option<String>,
         host_filter: Option<String>,
         operation: i8,
@@ -29,7 +29,7 @@ structs! {
         error_message: Option<String>,
         resource_type: i8,
         resource_name: String,
-        pattern_type: i8 = 3,
+        pattern_type: i8 [1..] = 3,
         principal: String,
         host: String,
         operation: i8,

@@ -1,4 +1,4 @@
-//! `DeleteTopics`, versions 1 to 6.
+//! `DeleteTopics`, versions 0 to 6.
 
 use crate::Uuid;
 use crate::schema::structs;
@@ -14,7 +14,7 @@ structs! {
         topic_id: Uuid,
     }
     DeleteTopicsResponse {
-        throttle_time_ms: i32,
+        throttle_time_ms: i32 [1..],
         responses: Vec<DeletableTopicResult>,
     }
     DeletableTopicResult {

@@ -1,4 +1,4 @@
-//! `DescribeAcls`, versions 1 to 3.
+//! `DescribeAcls`, versions 0 to 3.
 
 use crate::schema::structs;
 
@@ -6,7 +6,7 @@ structs! {
     DescribeAclsRequest {
         resource_type_filter: i8,
         resource_name_filter: Option<String>,
-        pattern_type_filter: i8 = 3,
+        pattern_type_filter: i8 [1..] = 3,
         principal_filter: Option<String>,
         host_filter: Option<String>,
         operation: i8,
@@ -21,7 +21,7 @@ structs! {
     DescribeAclsResource {
         resource_type: i8,
         resource_name: String,
-        pattern_type: i8 = 3,
+        pattern_type: i8 [1..] = 3,
         acls: Vec<AclDescription>,
     }
     AclDescription {

@@ -1,11 +1,12 @@
-//! `DescribeConfigs`, versions 1 to 4.
+//! `DescribeConfigs`, versions 0 to 4.
 
+use crate::old_fields::ConfigSource;
 use crate::schema::structs;
 
 structs! {
     DescribeConfigsRequest {
         resources: Vec<DescribeConfigsResource>,
-        include_synonyms: bool,
+        include_synonyms: bool [1..],
         include_documentation: bool [3..],
     }
     DescribeConfigsResource {
@@ -28,9 +29,9 @@ structs! {
         name: String,
         value: Option<String>,
         read_only: bool,
-        config_source: i8 = -1,
+        config_source: i8 as ConfigSource = -1,
         is_sensitive: bool,
-        synonyms: Vec<DescribeConfigsSynonym>,
+        synonyms: Vec<DescribeConfigsSynonym> [1..],
         config_type: i8 [3..],
         documentation: Option<String> [3..],
     }

@@ -1,4 +1,4 @@
-//! `DescribeLogDirs`, versions 1 to 4.
+//! `DescribeLogDirs`, versions 0 to 4.
 
 use crate::schema::structs;
 

@@ -1,4 +1,4 @@
-//! `Fetch`, versions 4 to 16.
+//! `Fetch`, versions 4 to 17.
 
 use super::produce::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::schema::structs;

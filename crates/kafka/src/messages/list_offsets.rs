@@ -1,5 +1,6 @@
-//! `ListOffsets`, versions 1 to 7.
+//! `ListOffsets`, versions 0 to 9.
 
+use crate::old_fields::{ListedOffset, WantedTimestamp};
 use crate::schema::structs;
 
 structs! {
@@ -15,7 +16,7 @@ structs! {
     ListOffsetsPartition {
         partition_index: i32,
         current_leader_epoch: i32 [4..] = -1,
-        timestamp: i64,
+        timestamp: i64 as WantedTimestamp,
     }
     ListOffsetsResponse {
         throttle_time_ms: i32 [2..],
@@ -28,8 +29,8 @@ structs! {
     ListOffsetsPartitionResponse {
         partition_index: i32,
         error_code: i16,
-        timestamp: i64 = -1,
-        offset: i64 = -1,
+        timestamp: i64 [1..] = -1,
+        offset: i64 as ListedOffset = -1,
         leader_epoch: i32 [4..] = -1,
     }
 }

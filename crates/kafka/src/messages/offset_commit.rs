@@ -1,5 +1,6 @@
-//! `OffsetCommit`, versions 2 to 9.
+//! `OffsetCommit`, versions 1 to 9.
 
+use crate::old_fields::CommittedOffset;
 use crate::schema::structs;
 
 structs! {
@@ -8,7 +9,7 @@ structs! {
         generation_id_or_member_epoch: i32 = -1,
         member_id: String,
         group_instance_id: Option<String> [7..],
-        retention_time_ms: i64 [..=4] = -1,
+        retention_time_ms: i64 [2..=4] = -1,
         topics: Vec<OffsetCommitRequestTopic>,
     }
     OffsetCommitRequestTopic {
@@ -17,7 +18,7 @@ structs! {
     }
     OffsetCommitRequestPartition {
         partition_index: i32,
-        committed_offset: i64,
+        committed_offset: i64 as CommittedOffset,
         committed_leader_epoch: i32 [6..] = -1,
         committed_metadata: Option<String>,
     }

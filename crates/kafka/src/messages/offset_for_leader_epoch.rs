@@ -1,4 +1,4 @@
-//! `OffsetForLeaderEpoch`, versions 2 to 4.
+//! `OffsetForLeaderEpoch`, versions 0 to 4.
 
 use crate::schema::structs;
 
@@ -13,11 +13,11 @@ structs! {
     }
     OffsetForLeaderPartition {
         partition: i32,
-        current_leader_epoch: i32 = -1,
+        current_leader_epoch: i32 [2..] = -1,
         leader_epoch: i32,
     }
     OffsetForLeaderEpochResponse {
-        throttle_time_ms: i32,
+        throttle_time_ms: i32 [2..],
         topics: Vec<OffsetForLeaderTopicResult>,
     }
     OffsetForLeaderTopicResult {
@@ -27,7 +27,7 @@ structs! {
     EpochEndOffset {
         error_code: i16,
         partition: i32,
-        leader_epoch: i32 = -1,
+        leader_epoch: i32 [1..] = -1,
         end_offset: i64 = -1,
     }
 }

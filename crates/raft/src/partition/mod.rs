@@ -26,8 +26,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use tidelog_log::CacheBudget;
 use tidelog_remote::RemoteLog;
-use tidelog_state::partition::{Command, Transactions, WriteState};
-use tidelog_types::batch::Info;
+use tidelog_state::partition::{Command, FirstSequence, Transactions, WriteState};
+use tidelog_types::batch::{Batch, Info};
 use tidelog_types::opaque::Opaque;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
@@ -140,7 +140,19 @@ impl Partition {
         info: Info,
         reservation: impl fmt::Debug + Send + 'static,
     ) -> Result<PendingAppend, ProposeError> {
-        self.enqueue_as(AppendKind::Plain, batch, info, Box::new(reservation))
+        self.enqueue_as(AppendKind::Plain(FirstSequence::Zero), batch, info, Box::new(reservation))
+    }
+
+    /// Like [`Partition::enqueue`], but an unknown producer may begin at `start`.
+    #[doc(hidden)]
+    pub fn enqueue_from(
+        &self,
+        batch: Batch,
+        start: FirstSequence,
+        reservation: impl fmt::Debug + Send + 'static,
+    ) -> Result<PendingAppend, ProposeError> {
+        let info = batch.info();
+        self.enqueue_as(AppendKind::Plain(start), batch.into_bytes(), info, Box::new(reservation))
     }
 
     /// Like [`Partition::enqueue`], but the batch is rejected with `CONDITION_FAILED` unless it would

@@ -5,9 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tidelog_state::partition::Transactions;
+use tidelog_state::partition::{FirstSequence, Transactions};
 use tidelog_types::Timestamp;
-use tidelog_types::batch::{self, BatchKind, Info, SharedBatch};
+use tidelog_types::batch::{self, Batch, BatchKind, Info, SharedBatch};
 use tidelog_types::transaction::{AbortedSet, Marker, TransactionNumber};
 use tidelog_types::{ErrorCode, Offset, canary};
 use tokio::sync::oneshot;
@@ -59,7 +59,21 @@ impl Partition {
         number: Option<TransactionNumber>,
         reservation: impl fmt::Debug + Send + 'static,
     ) -> Result<PendingAppend, ProposeError> {
-        self.enqueue_as(AppendKind::Transactional(number), batch, info, Box::new(reservation))
+        let kind = AppendKind::Transactional(number, FirstSequence::Zero);
+        self.enqueue_as(kind, batch, info, Box::new(reservation))
+    }
+
+    /// Like [`Partition::enqueue_transactional`], but an unknown producer may begin at `start`.
+    #[doc(hidden)]
+    pub fn enqueue_transactional_from(
+        &self,
+        batch: Batch,
+        number: Option<TransactionNumber>,
+        start: FirstSequence,
+        reservation: impl fmt::Debug + Send + 'static,
+    ) -> Result<PendingAppend, ProposeError> {
+        let (kind, info) = (AppendKind::Transactional(number, start), batch.info());
+        self.enqueue_as(kind, batch.into_bytes(), info, Box::new(reservation))
     }
 
     /// Appends a marker with the timestamp `now`, unless the log already has it. Leader only.

@@ -212,7 +212,7 @@ fn changed<'a>(
     changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Option<ConfigOverrides> {
     let mut after = before.clone();
-    after.change(Catalog::Kafka, changes).is_ok().then_some(after)
+    after.change(Catalog::Spelled, changes).is_ok().then_some(after)
 }
 
 fn pairs(changes: &[ConfigChange]) -> impl Iterator<Item = (&str, Option<&str>)> + Clone {

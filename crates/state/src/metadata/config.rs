@@ -8,7 +8,7 @@ use tidelog_types::Durability;
 use tidelog_types::batch::BATCH_BYTES_MAX;
 
 use super::config_spec::{TIMESTAMP_AFTER_MAX_MS, TIMESTAMP_BEFORE_MAX_MS};
-use super::{CONFIG_KEYS, ConfigKey, ConfigOverrides, ConfigSpec, ConfigValue};
+use super::{CONFIG_KEYS, ConfigKey, ConfigOverrides, ConfigSpec, ConfigType, ConfigValue};
 use crate::partition::CompactionPolicy;
 
 /// The value of `max.compaction.lag.ms` that means no limit, as in Kafka.
@@ -51,14 +51,24 @@ pub struct ScopedConfig {
     pub cluster: Option<String>,
     /// The value that another config of the topic implies. It overrides both defaults.
     implied: Option<&'static str>,
+    /// The text that the effective value was set to, if that is another order of a list.
+    order: Option<String>,
 }
 
 impl ScopedConfig {
     pub(super) fn all(cluster: &ConfigOverrides, topic: &ConfigOverrides) -> Vec<Self> {
         let scoped = |spec: &'static ConfigSpec| {
             let implied = topic.implied(spec.name());
-            let cluster = cluster.text(spec).filter(|_| implied.is_none());
-            Self { spec, topic: topic.text(spec), cluster, implied }
+            let is_list = spec.value_type() == ConfigType::List;
+            let text = |scope: &ConfigOverrides| {
+                let exact = scope.spelling(spec.name()).filter(|_| !is_list);
+                exact.cloned().or_else(|| scope.text(spec))
+            };
+            let own = text(topic);
+            let inherited = text(cluster).filter(|_| implied.is_none());
+            let effective = if own.is_some() || implied.is_some() { topic } else { cluster };
+            let order = effective.spelling(spec.name()).filter(|_| is_list).cloned();
+            Self { spec, topic: own, cluster: inherited, implied, order }
         };
         ConfigSpec::all().iter().map(scoped).collect()
     }
@@ -69,6 +79,13 @@ impl ScopedConfig {
         let set = self.topic.as_ref().or(self.cluster.as_ref());
         let set = set.map(String::as_str).or(self.implied);
         set.map_or_else(|| self.spec.default_value(), str::to_owned)
+    }
+
+    /// The effective value, as Kafka would report it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn kafka_value(&self) -> String {
+        self.spec.to_kafka(self.order.clone().unwrap_or_else(|| self.value()))
     }
 
     /// Where the effective value was set.

@@ -14,8 +14,8 @@ pub enum ConfigKey {
     /// `cleanup.policy`: how old records are removed. One of `delete` (the default), `compact`
     /// (keep the latest record per key) or `compact,delete`.
     CleanupPolicy,
-    /// `compression.type`: has no effect, because batches are stored as they were sent. Default:
-    /// `producer`.
+    /// `compression.type`: the codec that the leader gives every batch. The default, `producer`,
+    /// keeps each batch as it was sent.
     CompressionType,
     /// `delete.retention.ms`: how long a tombstone is kept after all replicas have removed the
     /// earlier records with its key. Default: 1 day. If the time is too short, a slow consumer that

@@ -19,11 +19,17 @@ pub(super) enum Catalog {
     Base,
     /// The keys and values that [`ConfigSpec`] defines, which are a superset of `Base`.
     Kafka,
+    /// The same, and the order of a list and every decimal of a ratio are kept.
+    Spelled,
 }
 
 impl Catalog {
     pub(super) fn at(level: FeatureLevel) -> Self {
-        if level >= FeatureLevel::KAFKA { Self::Kafka } else { Self::Base }
+        match level {
+            _ if level >= FeatureLevel::KAFKA_CONFIGS => Self::Spelled,
+            _ if level >= FeatureLevel::KAFKA => Self::Kafka,
+            _ => Self::Base,
+        }
     }
 
     /// Validates a change to one config. Returns the config, and the value as it is stored.
@@ -37,7 +43,10 @@ impl Catalog {
             text.map(|text| key.parse(text)).transpose()?;
         }
         let spec = ConfigSpec::find(name).ok_or_else(|| unknown_config(name))?;
-        let value = |text| spec.rule.canonical(text).ok_or_else(|| invalid_value(spec, text));
+        let value = |text: &str| match self {
+            Self::Spelled if spec.keeps_spelling(text) => Ok(text.to_owned()),
+            _ => spec.rule.canonical(text).ok_or_else(|| invalid_value(spec, text)),
+        };
         Ok((spec, text.map(value).transpose()?))
     }
 }
@@ -48,6 +57,8 @@ pub struct ConfigOverrides {
     values: BTreeMap<ConfigKey, ConfigValue>,
     /// The values of the configs added by feature level `kafka`, which have no [`ConfigKey`].
     further: BTreeMap<&'static str, String>,
+    /// The texts that say more than their entries in `values`.
+    spellings: BTreeMap<&'static str, String>,
 }
 
 impl ConfigOverrides {
@@ -68,6 +79,15 @@ impl ConfigOverrides {
             Some(key) => self.find(key).map(|value| value.to_string()),
             None => self.further.get(spec.name()).cloned(),
         }
+    }
+
+    /// The text that a config was set to, if its canonical value says less.
+    pub(super) fn spelling(&self, name: &str) -> Option<&String> {
+        self.spellings.get(name)
+    }
+
+    pub(super) fn has_spellings(&self) -> bool {
+        !self.spellings.is_empty()
     }
 
     /// The value of a numeric config that has no [`ConfigKey`], if it is set in this scope.
@@ -95,6 +115,7 @@ impl ConfigOverrides {
     pub(super) fn texts(&self) -> BTreeMap<&'static str, String> {
         let mut texts = self.further.clone();
         texts.extend(self.iter().map(|(key, value)| (key.name(), value.to_string())));
+        texts.extend(self.spellings.clone());
         texts
     }
 
@@ -125,8 +146,12 @@ impl ConfigOverrides {
     }
 
     fn set(&mut self, spec: &ConfigSpec, value: Option<String>) {
+        self.spellings.remove(spec.name());
         match (spec.key(), value) {
-            (Some(key), Some(text)) => {
+            (Some(key), Some(mut text)) => {
+                if let Some(canonical) = spec.respelled(&text) {
+                    self.spellings.insert(spec.name(), std::mem::replace(&mut text, canonical));
+                }
                 self.values.insert(key, spec.rule.parse(&text).expect("the value was checked"));
             }
             (Some(key), None) => _ = self.values.remove(&key),

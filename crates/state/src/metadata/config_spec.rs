@@ -153,8 +153,7 @@ static SPECS: &[ConfigSpec] = &[
         Reset,
         ConfigKey::CompressionType,
         Rule::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
-    )
-    .without_effect(),
+    ),
     stored("compression.zstd.level", Rule::number(3, -131_072..=22, "")),
     // Clients retry an append for up to 30 s, so the window cannot be much shorter.
     for_keys(DEDUP_WINDOW_MS, Rule::number(DEDUP_WINDOW_MS_DEFAULT, 60_000..=604_800_000, "ms")),
@@ -198,7 +197,7 @@ static SPECS: &[ConfigSpec] = &[
     stored("preallocate", Rule::Flag { default: false }),
     for_queues(QUEUE_PROTECTION, Rule::Flag { default: false }),
     for_schemas(RECORD_FORMAT, &["any", "cloudevents"]),
-    stored("remote.copy.lag.bytes", Rule::number(0, -1..=LONG_MAX, "bytes")),
+    stored("remote.copy.lag.bytes", Rule::number(-1, -1..=LONG_MAX, "bytes")),
     stored("remote.copy.lag.ms", Rule::number(0, -1..=LONG_MAX, "ms")),
     enforced(Keep, policy::COPY_DISABLE, Rule::Flag { default: false }),
     enforced(Keep, policy::DELETE_ON_DISABLE, Rule::Flag { default: false }),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use tidelog_types::batch::Codec;
 use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, Incarnation, LogPosition, NodeId, PartitionId, ProducerId,
     RaftGroupId, Timestamp, TopicId, TopicName,
@@ -17,9 +18,9 @@ use super::queues::QUEUE_PROTECTION;
 use super::topic_table::TopicTable;
 use super::{
     AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
-    ConfigOverrides, ConfigScope, MirrorTables, Outcome, Partition, QueueTables, Rejection, Reply,
-    SchemaTables, ScopedConfig, SecurityTables, TieringTables, TimestampPolicy, Topic, TopicConfig,
-    TopicState,
+    ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, MirrorTables, Outcome, Partition,
+    QueueTables, Rejection, Reply, SchemaTables, ScopedConfig, SecurityTables, TieringTables,
+    TimestampPolicy, Topic, TopicConfig, TopicState,
 };
 use crate::DecodeError;
 
@@ -276,6 +277,20 @@ impl Machine {
     #[must_use]
     pub fn timestamp_policy(&self, id: TopicId) -> Option<TimestampPolicy> {
         Some(TimestampPolicy::resolve(&self.configs, &self.topics.get(&id)?.configs))
+    }
+
+    /// The codec that a topic's `compression.type` asks for. Below the feature level, there is none,
+    /// because it would depend on which broker leads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn topic_codec(&self, id: TopicId) -> Option<Codec> {
+        let key = ConfigKey::CompressionType;
+        let value = self.topics.get(&id)?.configs.find(key).or(self.configs.find(key));
+        match value.filter(|_| self.feature_level >= FeatureLevel::KAFKA_CONFIGS)? {
+            ConfigValue::Word("uncompressed") => Some(Codec::None),
+            ConfigValue::Word(name) => Codec::from_name(name),
+            ConfigValue::Number(_) | ConfigValue::Permille(_) => None,
+        }
     }
 
     /// Lists every topic config, sorted by name, with its cluster-wide default and, if `scope` is a

@@ -58,6 +58,7 @@ mod config_key;
 mod config_overrides;
 mod config_rule;
 mod config_spec;
+mod config_spelling;
 mod diff;
 mod event_config;
 mod features;

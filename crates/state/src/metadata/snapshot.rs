@@ -132,6 +132,9 @@ impl Keyed for Broker {
 /// Configs are stored as pairs of texts, so that a new key or value needs no new format.
 impl Stored for ConfigOverrides {
     fn write(&self, writer: &mut Writer) {
+        if self.has_spellings() {
+            writer.need(FeatureLevel::KAFKA_CONFIGS, "the spelling of a config");
+        }
         let texts = self.texts().into_iter().map(|(name, value)| (name.to_owned(), value));
         writer.write(&Vec::from_iter(texts));
     }
@@ -139,7 +142,11 @@ impl Stored for ConfigOverrides {
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let texts: Vec<(String, String)> = reader.read()?;
         let changes = texts.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
-        let catalog = if reader.version() >= 5 { Catalog::Kafka } else { Catalog::Base };
+        let catalog = match reader.version() {
+            TAGGED.. => Catalog::Spelled,
+            5.. => Catalog::Kafka,
+            _ => Catalog::Base,
+        };
         let mut configs = Self::default();
         reader.require(configs.change(catalog, changes).is_ok()).map(|()| configs)
     }

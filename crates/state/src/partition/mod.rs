@@ -89,6 +89,8 @@ pub use decision::{
 };
 pub use event::{Event, Outcome};
 pub use machine::Machine;
+#[doc(hidden)]
+pub use producers::FirstSequence;
 pub use producers::{BATCHES_REMEMBERED, PRODUCER_EXPIRY_MS, PRODUCER_KEPT_MS_MIN, PRODUCERS_MAX};
 pub use sequencer::Sequencer;
 pub use snapshot::VERSION as SNAPSHOT_VERSION;

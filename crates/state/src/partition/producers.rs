@@ -19,8 +19,8 @@ pub const PRODUCERS_MAX: u32 = 10_000;
 pub const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// Idle producers expire only while the producer table is more than `1 / EXPIRY_FROM_SHARE` full.
-/// Some Kafka clients fail permanently when a partition has forgotten them, so the partition keeps
-/// idle producers while they cost little memory.
+/// A forgotten producer must send its next batch twice, so the partition keeps idle producers while
+/// they cost little memory.
 ///
 /// Older builds expire every idle producer, so their tables can differ. The replicas' logs still
 /// agree, because the table never affects how an entry is applied. Only the leader reads the table,
@@ -241,15 +241,29 @@ pub(super) enum SequenceCheck {
     Rejected(ErrorCode),
 }
 
+/// The sequence at which a producer that the partition does not know may start.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FirstSequence {
+    /// Only 0. Any other batch may have overtaken one that failed, which would then be lost.
+    #[default]
+    Zero,
+    /// That of this batch, which is the oldest one that its producer still wants written. The
+    /// partition has forgotten the producer, or was created after the producer's earlier writes.
+    Any,
+}
+
 /// Applies Kafka's sequence rules. `newest` is the producer's latest epoch and next expected
 /// sequence number, or `None` for an unknown producer.
 pub(super) fn check_sequence(
     batch_id: &BatchId,
     newest: Option<(ProducerEpoch, i32)>,
+    start: FirstSequence,
 ) -> SequenceCheck {
     let first = batch_id.base_sequence == 0;
     match newest {
-        None if first => SequenceCheck::InSequence,
+        None if first || start == FirstSequence::Any => SequenceCheck::InSequence,
+        None if tidelog_types::canary!(UnknownProducerAccepted) => SequenceCheck::InSequence,
         None => SequenceCheck::Rejected(ErrorCode::UnknownProducerId),
         Some((epoch, _)) if batch_id.epoch < epoch => {
             SequenceCheck::Rejected(ErrorCode::InvalidProducerEpoch)

@@ -143,7 +143,7 @@ pub(super) fn pack(batch: &mut BytesMut, codec: Codec) -> Result<Codec, BatchErr
 }
 
 /// Compresses `block` with `codec`.
-fn compress(codec: Codec, block: &[u8]) -> Result<Vec<u8>, BatchError> {
+pub(super) fn compress(codec: Codec, block: &[u8]) -> Result<Vec<u8>, BatchError> {
     let compressed = match codec {
         Codec::None => Ok(block.to_vec()),
         #[cfg(feature = "gzip")]

@@ -160,6 +160,19 @@ pub enum BatchError {
         /// The partition that the batch was sent to.
         placement: KeyPlacement,
     },
+    /// The batch is too large once it has the codec of its topic.
+    #[error(
+        "batch has {bytes} bytes with the topic's compression.type ({codec}), but \
+         max.message.bytes allows {bytes_max}: send smaller batches"
+    )]
+    TooLargeWithCodec {
+        /// The topic's codec.
+        codec: Codec,
+        /// The size of the batch with that codec.
+        bytes: usize,
+        /// The maximum size allowed.
+        bytes_max: usize,
+    },
 }
 
 impl BatchError {
@@ -175,7 +188,9 @@ impl BatchError {
             // Magic 0 and 1 are Kafka's obsolete message formats.
             Self::Magic { magic: 0 | 1 } => ErrorCode::InvalidRecord,
             Self::Magic { .. } => ErrorCode::CorruptMessage,
-            Self::TooLarge { .. } | Self::RecordTooLarge { .. } => ErrorCode::MessageTooLarge,
+            Self::TooLarge { .. }
+            | Self::TooLargeWithCodec { .. }
+            | Self::RecordTooLarge { .. } => ErrorCode::MessageTooLarge,
             Self::Codec { .. } => ErrorCode::UnsupportedCompression,
             Self::Timestamp { .. } | Self::TimestampOutOfRange { .. } => {
                 ErrorCode::InvalidTimestamp

@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::check::check_header;
+use super::recompress::recompress;
 use super::record::{Span, Walk};
 use super::{Batch, BatchError, BatchView, Codec, codec, layout};
 use crate::Timestamp;
@@ -37,6 +38,8 @@ pub struct Rules {
     pub record_bytes_max: usize,
     /// The keys that the partition accepts, if the topic has `key.hash`.
     pub placement: Option<KeyPlacement>,
+    /// The codec that the batch is stored with, if the topic has a `compression.type`.
+    pub codec: Option<Codec>,
 }
 
 impl Rules {
@@ -54,6 +57,7 @@ impl Rules {
             may_be_vouched: false,
             record_bytes_max: usize::MAX,
             placement: None,
+            codec: None,
         }
     }
 
@@ -121,7 +125,7 @@ impl From<BatchError> for Invalid {
 ///
 /// Compressed records are decompressed for the check, which can be slow. An async worker should pass
 /// only small compressed batches, with a low `decompressed_bytes_max` in the rules. The returned
-/// batch keeps its original compressed bytes.
+/// batch keeps its original compressed bytes, unless [`Rules::codec`] names another codec.
 ///
 /// This also corrects the max timestamp in the header, which searches by time rely on and some
 /// clients leave at -1. The field is set to the largest record timestamp. If
@@ -142,22 +146,28 @@ pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
 /// See [`Invalid`].
 pub fn validate_each(batch: Bytes, rules: &Rules, invalid_max: usize) -> Result<Batch, Invalid> {
     let view = check_header(&batch, rules)?;
-    let max_timestamp = match view.codec() {
-        Codec::None => validate_records(&view, view.records_bytes(), rules, invalid_max)?,
+    let decompressed;
+    let records = match view.codec() {
+        Codec::None => view.records_bytes(),
         codec => {
             codec::check_framing(codec, view.records_bytes())?;
-            let records =
+            decompressed =
                 codec::decompress(codec, view.records_bytes(), rules.decompressed_bytes_max)?;
-            validate_records(&view, &records, rules, invalid_max)?
+            &decompressed
         }
     };
-    let (attributes, max_timestamp) = match rules.log_append_time {
-        Some(now) => (view.attributes() | layout::LOG_APPEND_TIME_BIT, now),
-        None if max_timestamp == view.max_timestamp() => return Ok(Batch::new(batch)?),
-        None => (view.attributes(), max_timestamp),
+    let newest = validate_records(&view, records, rules, invalid_max)?;
+    let is_right = rules.log_append_time.is_none() && newest == view.max_timestamp();
+    let mut batch = match recompress(&batch, &view, records, rules)? {
+        Some(recompressed) => recompressed,
+        None if is_right => return Ok(Batch::new(batch)?),
+        None => BytesMut::from(batch),
     };
-    let mut batch = BytesMut::from(batch);
-    layout::put(&mut batch, layout::ATTRIBUTES, attributes.to_be_bytes());
+    if rules.log_append_time.is_some() {
+        let attributes = BatchView::new(&batch)?.attributes() | layout::LOG_APPEND_TIME_BIT;
+        layout::put(&mut batch, layout::ATTRIBUTES, attributes.to_be_bytes());
+    }
+    let max_timestamp = rules.log_append_time.unwrap_or(newest);
     layout::put(&mut batch, layout::MAX_TIMESTAMP, max_timestamp.0.to_be_bytes());
     layout::seal(&mut batch);
     Ok(Batch::new(batch.freeze())?)

@@ -10,6 +10,7 @@ mod kafka;
 mod log;
 mod proto;
 mod raft;
+mod sqs;
 mod state;
 mod text;
 
@@ -44,6 +45,7 @@ pub static ALL: &[Target] = &[
     kafka::REQUEST,
     kafka::RESPONSE,
     amqp::FRAME,
+    sqs::QUERY,
     auth::CREDENTIALS,
     raft::REQUEST,
     raft::MEMBERSHIP,

@@ -33,17 +33,25 @@ async fn duplicate_gets_its_first_offset_and_an_error_gets_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn producer_is_unknown_unless_its_first_batch_failed_on_this_connection() {
+async fn an_unknown_producer_starts_at_the_batch_from_which_it_resends() {
     let cluster = start(1, 1).await;
     let mut client = Client::connect(&cluster, 1).await;
-    let unknown = client.produce(0, batch(&["a"], Some((1, 0, 1)))).await;
-    assert_eq!((unknown.error_code, unknown.log_start_offset), (code::UNKNOWN_PRODUCER_ID, 0));
-
-    let mut corrupt = batch(&["a"], Some((1, 0, 0))).to_vec();
-    *corrupt.last_mut().unwrap() ^= 1;
-    assert_eq!(client.produce(0, corrupt.into()).await.error_code, code::CORRUPT_MESSAGE);
-    let overtaking = client.produce(0, batch(&["a"], Some((1, 0, 1)))).await;
-    assert_eq!(overtaking.error_code, code::OUT_OF_ORDER_SEQUENCE_NUMBER);
+    for (sequence, is_corrupt, error_code, offset) in [
+        (5, true, code::CORRUPT_MESSAGE, -1),
+        (6, false, code::NOT_ENOUGH_REPLICAS, -1),
+        (5, true, code::CORRUPT_MESSAGE, -1),
+        (6, false, code::NOT_ENOUGH_REPLICAS, -1),
+        (5, false, code::NONE, 0),
+        (6, false, code::NONE, 1),
+        (5, false, code::NONE, 0),
+        // A client takes `DUPLICATE_SEQUENCE_NUMBER` for a success, but this was never written.
+        (4, false, code::OUT_OF_ORDER_SEQUENCE_NUMBER, -1),
+    ] {
+        let mut bytes = batch(&["a"], Some((1, 0, sequence))).to_vec();
+        *bytes.last_mut().unwrap() ^= u8::from(is_corrupt);
+        let result = client.produce(0, bytes.into()).await;
+        assert_eq!((result.error_code, result.base_offset), (error_code, offset), "{sequence}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

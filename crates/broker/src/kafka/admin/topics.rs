@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_core::admin::{Admin, Placement, Target, TopicInfo, in_rounds};
+use tidelog_core::admin::{Admin, ConfigSpec, Placement, Target, TopicInfo, in_rounds};
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -18,7 +18,7 @@ use tidelog_kafka::{Uuid, code};
 use tidelog_types::TopicId;
 use tracing::debug;
 
-use super::configs::{normalize, source_id};
+use super::configs::source_id;
 use super::failure::{Failure, fields};
 use super::{flag_repeats, replicas};
 use crate::kafka::Context;
@@ -38,7 +38,7 @@ pub(in crate::kafka) async fn create_topics(
                 true => Err(Failure::repeated()),
                 false => create_topic(admin, &topic).await,
             };
-            creation_result(cx, topic.name, result)
+            creation_result(cx, topic, result)
         }));
     }
     let mut response = TaggedResponse::default();
@@ -55,7 +55,9 @@ async fn create_topic(admin: &Admin, topic: &CreatableTopic) -> Result<TopicInfo
     for config in &topic.configs {
         let name = &config.name;
         let no_value = || Failure::invalid_config(format!("config {name} has no value"));
-        configs.insert(name.clone(), normalize(name, config.value.as_ref().ok_or_else(no_value)?));
+        let value = config.value.as_ref().ok_or_else(no_value)?;
+        let spelled = ConfigSpec::find(name).map(|it| it.from_kafka(value, admin.feature_level()));
+        configs.insert(name.clone(), spelled.unwrap_or_else(|| value.clone()));
     }
     Ok(admin.create_topic(&topic.name, placement(topic)?, configs.into_iter().collect()).await?)
 }
@@ -98,10 +100,14 @@ fn count(value: i32, code: i16, what: &str) -> Result<Option<u32>, Failure> {
     }
 }
 
-fn creation_result(cx: &Context, name: String, result: Result<TopicInfo, Failure>) -> TaggedResult {
+fn creation_result(
+    cx: &Context,
+    request: CreatableTopic,
+    result: Result<TopicInfo, Failure>,
+) -> TaggedResult {
     let mut outcome = TaggedResult::default();
     (outcome.error_code, outcome.error_message) = fields(&result);
-    outcome.name = name;
+    outcome.name = request.name;
     let Ok(topic) = result else { return outcome };
     outcome.topic_id = topic.id.map(|id| Uuid(id.0)).unwrap_or_default();
     // The configs include the cluster's defaults, which `Create` alone does not reveal (KIP-525).
@@ -109,9 +115,11 @@ fn creation_result(cx: &Context, name: String, result: Result<TopicInfo, Failure
         outcome.topic_config_error_code = code::TOPIC_AUTHORIZATION_FAILED;
         return outcome;
     }
+    // Unlike `DescribeConfigs`, this repeats a value as the request has spelled it.
+    let given = |name| request.configs.iter().rfind(|config| config.name == name)?.value.clone();
     let configs = topic.configs.iter().map(|config| CreatableTopicConfigs {
         name: config.spec.name().to_owned(),
-        value: Some(config.value()),
+        value: given(config.spec.name()).or_else(|| Some(config.kafka_value())),
         config_source: source_id(config.source()),
         ..Default::default()
     });

@@ -15,7 +15,7 @@ use tidelog_kafka::messages::{
 };
 use tidelog_kafka::{Uuid, code};
 
-use super::{distinct_ids, error_code, result_code};
+use super::{distinct_ids, error_code, result_code, stored_id};
 use crate::kafka::Context;
 use crate::kafka::operations::group_operations;
 
@@ -83,8 +83,8 @@ pub(in crate::kafka) async fn describe_groups(
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::new();
     for group_id in distinct_ids(request.groups) {
-        let mut group = match cx.session.describe_kafka_group(&group_id).await {
-            Ok(group) => classic_group(group),
+        let mut group = match cx.session.describe_kafka_group(stored_id(&group_id)).await {
+            Ok(group) => classic::DescribedGroup { group_id, ..classic_group(group) },
             Err(error) => {
                 let is_missing = error_code(&error) == code::GROUP_ID_NOT_FOUND;
                 classic::DescribedGroup {
@@ -102,7 +102,8 @@ pub(in crate::kafka) async fn describe_groups(
             }
         };
         let is_requested = request.include_authorized_operations && group.error_code == code::NONE;
-        group.authorized_operations = group_operations(&cx.session, &group.group_id, is_requested);
+        group.authorized_operations =
+            group_operations(&cx.session, stored_id(&group.group_id), is_requested);
         groups.push(group);
     }
     DescribeGroupsResponse { groups, ..Default::default() }
@@ -124,7 +125,6 @@ fn classic_group(group: GroupDescription) -> classic::DescribedGroup {
         member_assignment: member.assignment,
     });
     classic::DescribedGroup {
-        group_id: group.summary.id.to_string(),
         group_state: state_name(state).to_owned(),
         protocol_type: group.summary.protocol_type,
         protocol_data: group.protocol,
@@ -226,7 +226,7 @@ pub(in crate::kafka) async fn delete_groups(
             true => {
                 async { cx.session.share_group(&group_id, Operation::Delete)?.delete().await }.await
             }
-            false => cx.session.delete_kafka_group(&group_id).await,
+            false => cx.session.delete_kafka_group(stored_id(&group_id)).await,
         };
         let error_code = result_code(&deleted);
         results.push(DeletableGroupResult { group_id, error_code });

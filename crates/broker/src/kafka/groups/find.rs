@@ -5,7 +5,7 @@ use tidelog_kafka::code;
 use tidelog_kafka::messages::find_coordinator::Coordinator;
 use tidelog_kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 
-use super::{distinct_ids, error_code};
+use super::{distinct_ids, error_code, stored_id};
 use crate::kafka::Context;
 
 /// The `key_type` with which a `FindCoordinator` request asks for a group coordinator.
@@ -44,7 +44,11 @@ pub(in crate::kafka) async fn find_coordinator(
 }
 
 async fn find(cx: &Context, kind: CoordinatorKind, keys: Vec<String>) -> Vec<Coordinator> {
-    let found = cx.session.find_coordinators(kind, &keys).await;
+    let stored = |key: &String| match kind {
+        CoordinatorKind::Group => stored_id(key).to_owned(),
+        _ => key.clone(),
+    };
+    let found = cx.session.find_coordinators(kind, &Vec::from_iter(keys.iter().map(stored))).await;
     let coordinators = keys.into_iter().zip(found).map(|(key, found)| match found {
         Ok(at) => Coordinator {
             key,

@@ -24,6 +24,15 @@ pub(in crate::kafka) use offsets::{commit_results, offset_commit, offset_delete,
 
 use super::Context;
 
+/// The id under which the offsets of the empty group id are stored. It is the default of Java
+/// consumers before 2.2, which commit to it when they assign their own partitions.
+const EMPTY_GROUP_ID: &str = "__empty_group_id";
+
+/// The id of a group in the requests that accept an empty one. As in Kafka, no member can join it.
+fn stored_id(id: &str) -> &str {
+    if id.is_empty() { EMPTY_GROUP_ID } else { id }
+}
+
 /// The code that a group API returns for an error.
 pub(super) fn error_code(error: &Error) -> i16 {
     wire_code(error.error_code().unwrap_or(ErrorCode::UnknownServerError))

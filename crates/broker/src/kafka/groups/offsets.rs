@@ -20,7 +20,7 @@ use tidelog_kafka::messages::{
 };
 use tidelog_types::ErrorCode;
 
-use super::{error_code, member, wire_code};
+use super::{error_code, member, stored_id, wire_code};
 use crate::kafka::Context;
 
 pub(in crate::kafka) async fn offset_commit(
@@ -39,7 +39,7 @@ pub(in crate::kafka) async fn offset_commit(
     let generation = request.generation_id_or_member_epoch;
     let result = cx
         .session
-        .commit_kafka_offsets(&request.group_id, member, generation, &offsets, None)
+        .commit_kafka_offsets(stored_id(&request.group_id), member, generation, &offsets, None)
         .await;
     // The response has no top-level error code, so each partition carries it.
     let group_code = result.as_ref().map_or_else(error_code, |_| code::NONE);
@@ -134,7 +134,10 @@ async fn fetch_group(
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let mut group = OffsetFetchResponseGroup { group_id, ..Default::default() };
-    match cx.session.fetch_kafka_offsets(&group.group_id, requested.as_ref(), require_stable).await
+    match cx
+        .session
+        .fetch_kafka_offsets(stored_id(&group.group_id), requested.as_ref(), require_stable)
+        .await
     {
         Ok(offsets) => group.topics = fetched(offsets, |result| result.map_err(wire_code)),
         Err(error) => {

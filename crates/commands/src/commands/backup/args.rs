@@ -84,9 +84,9 @@ pub(crate) struct CopyArgs {
     /// Hash that places the keys [default: the one that has placed them in the source]
     #[arg(long, value_name = "HASH")]
     pub(super) partitioner: Option<Partitioner>,
-    /// Compression codec for the new batches
-    #[arg(short = 'z', long, value_name = "CODEC", default_value = "lz4")]
-    pub(super) compression: Codec,
+    /// Compression codec for the new batches [default: that of the source's batches]
+    #[arg(short = 'z', long, value_name = "CODEC")]
+    pub(super) compression: Option<Codec>,
     /// Copy even if a group or a queue has unread records, or a group is running. Groups with unread
     /// records start at the beginning of the copy
     #[arg(long)]

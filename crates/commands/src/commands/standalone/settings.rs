@@ -29,13 +29,15 @@ pub(super) const LISTENERS: [(Endpoint, u16); 7] = [
 ];
 
 /// The defaults that differ from those of `tidelog server`.
-const DEFAULTS: [(&str, &str); 5] = [
+const DEFAULTS: [(&str, &str); 6] = [
     ("broker_id", "1"),
     // No earlier cluster can exist, and no other member needs time to join a test's group.
     ("raft.bootstrap_wait", "0ms"),
     ("kafka.group_initial_rebalance_delay", "0ms"),
     // The first consumer group waits until all coordinators are created.
     ("groups.coordinators", "1"),
+    // Set-up scripts for SQS turn encryption on, and a test's records need no protection.
+    ("storage.encrypted_disks", "true"),
     // A test that pipes stderr without reading it would block the broker once the pipe is full.
     ("log.level", "warn"),
 ];

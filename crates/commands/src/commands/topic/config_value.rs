@@ -52,7 +52,7 @@ fn why_ignored(key: &str) -> &'static str {
         _ if key == "min.insync.replicas" => {
             "a write is always acknowledged by a majority of the replicas"
         }
-        Some("compression") => "brokers store batches as the producer compressed them",
+        Some("compression") => "brokers compress at each codec's default level",
         Some("flush") => "the topic's `durability` config decides when records are synced",
         Some("leader" | "follower") => "the broker's `replicas.move_rate_max` limits replica moves",
         Some("remote") => {

@@ -54,7 +54,13 @@ impl FrontEnds {
             for (name, ports) in listeners.into_iter().filter(|(_, it)| index < it.ports.len()) {
                 text += &format!("\n[listener.{name}]\nbind = \"{}\"\n", ports.address(index));
             }
-            std::fs::write(path, text).map_err(Error::at("write", path))?;
+            // Set-up scripts for SQS turn encryption on, and these records need no protection.
+            let mut table: toml::Table = text.parse().expect("the cluster has written TOML");
+            let storage = table.entry("storage").or_insert_with(|| toml::Table::new().into());
+            if let Some(storage) = storage.as_table_mut() {
+                storage.entry("encrypted_disks").or_insert(true.into());
+            }
+            std::fs::write(path, table.to_string()).map_err(Error::at("write", path))?;
         }
         Ok(())
     }

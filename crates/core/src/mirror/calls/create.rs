@@ -8,7 +8,7 @@ use tidelog_types::ErrorCode;
 use tidelog_types::inventory::Kind;
 use tracing::info;
 
-use super::{begin, settings_from_proto};
+use super::{begin, behavior, settings_from_proto};
 use crate::auth::Operation;
 use crate::config::AuthorizationMode;
 use crate::mirror::link::Link;
@@ -46,7 +46,7 @@ pub(crate) async fn create(
             }
         }
         let link = Link::with_settings(&session.core, name, settings.clone()).await?;
-        let preview = preview(&link).await?;
+        let preview = preview(&link, request.validate_only).await?;
         if !request.validate_only {
             settings.source_cluster.clone_from(&preview.source_cluster_id);
             link.change(MirrorChange::Put(settings)).await?;
@@ -75,7 +75,7 @@ pub(super) fn check_settings(session: &Session, settings: &MirrorSettings) -> Re
     Ok(())
 }
 
-async fn preview(link: &Link) -> Result<CreateMirrorResponse, Error> {
+async fn preview(link: &Link, is_dry_run: bool) -> Result<CreateMirrorResponse, Error> {
     let layout = link.layout(None).await?;
     let run = Run::new(link, Step::Topics, Pass::Compare);
     let mut preview =
@@ -104,11 +104,12 @@ async fn preview(link: &Link) -> Result<CreateMirrorResponse, Error> {
     preview.users_to_create = named.into_iter().filter(is_missing).map(str::to_owned).collect();
     preview.acls = acls.len() as u32;
     let found = run.found();
-    match failure(&found, &[]) {
-        Some(problem) => Err(failed(problem)),
-        None => Ok(CreateMirrorResponse {
-            notes: found.iter().map(Omission::text).collect(),
-            ..preview
-        }),
+    if let Some(problem) = failure(&found, &[]) {
+        return Err(failed(problem));
     }
+    preview.notes = found.iter().map(Omission::text).collect();
+    if is_dry_run && !link.is_native() {
+        preview.notes.extend(Box::pin(behavior::notes(link, &layout, &preview.topics)).await?);
+    }
+    Ok(preview)
 }

@@ -1,5 +1,6 @@
 //! The calls of `MirrorService`. `mirror.proto` documents them.
 
+mod behavior;
 mod comparison;
 mod create;
 mod divergence;

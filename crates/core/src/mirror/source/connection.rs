@@ -103,12 +103,13 @@ impl Connection {
 
     /// The version in which requests of `api` are sent.
     pub(in crate::mirror) fn version(&self, api: ApiKey) -> Result<i16, Error> {
-        // Older versions create missing topics, lack the log start, or cannot list all offsets.
+        // Older versions create missing topics, lack the log start, cannot list all offsets, or
+        // don't say where a config was set and whether an ACL is prefixed.
         let oldest = match api {
             ApiKey::Metadata => 4,
             ApiKey::Fetch => 5,
             ApiKey::OffsetFetch => 2,
-            ApiKey::SaslHandshake => 1,
+            ApiKey::SaslHandshake | ApiKey::DescribeAcls | ApiKey::DescribeConfigs => 1,
             _ => *api.versions().start(),
         };
         let version = self.versions.get(&api).copied().filter(|version| *version >= oldest);

@@ -8,7 +8,8 @@ use tidelog_kafka::messages::DescribeConfigsRequest;
 use tidelog_kafka::messages::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult as SourceConfig, DescribeConfigsResult,
 };
-use tidelog_state::metadata::{ConfigSpec, ConfigType, ScopedConfig};
+use tidelog_state::metadata::ScopedConfig;
+use tidelog_types::FeatureLevel;
 use tidelog_types::inventory::{Kind, Path};
 
 use crate::Error;
@@ -70,6 +71,7 @@ pub(super) fn may_remove_more(local: &[ScopedConfig], name: &str, value: &str) -
 pub(in crate::mirror) fn differences(
     source: &[SourceConfig],
     local: &[ScopedConfig],
+    level: FeatureLevel,
     lacking: &mut BTreeSet<String>,
 ) -> Vec<(String, String)> {
     let mut changes = Vec::new();
@@ -84,9 +86,13 @@ pub(in crate::mirror) fn differences(
         let known =
             local.iter().find(|config| config.spec.name() == name && config.spec.has_effect());
         let Some(text) = value else { continue };
-        match known.map(|known| (known, canonical(known.spec, text))) {
+        let spelled = |known: &ScopedConfig| {
+            Some(known.spec.from_kafka(text, level)).filter(|value| known.spec.accepts(value))
+        };
+        match known.map(|known| (known, spelled(known))) {
             Some((known, Some(value)))
-                if value != known.value() || is_explicit && known.topic.is_none() =>
+                if known.spec.to_kafka(value.clone()) != known.kafka_value()
+                    || is_explicit && known.topic.is_none() =>
             {
                 changes.push((name.clone(), value))
             }
@@ -96,17 +102,6 @@ pub(in crate::mirror) fn differences(
         }
     }
     changes
-}
-
-fn canonical(spec: &ConfigSpec, text: &str) -> Option<String> {
-    match spec.value_type() {
-        ConfigType::Double => spec.canonical(&format!("{:.3}", text.parse::<f64>().ok()?)),
-        ConfigType::List => {
-            let items = BTreeSet::from_iter(text.split(',').map(str::trim));
-            spec.canonical(&Vec::from_iter(items).join(","))
-        }
-        _ => spec.canonical(text),
-    }
 }
 
 #[cfg(test)]
@@ -128,7 +123,7 @@ mod tests {
             ("retention.ms", "1000", DEFAULT, Some("1000"), None),
             ("cleanup.policy", "delete", DEFAULT, None, None),
             ("cleanup.policy", "delete", SET_ON_TOPIC, Some("delete"), None),
-            ("cleanup.policy", "delete, compact", DEFAULT, Some("compact,delete"), None),
+            ("cleanup.policy", "delete, compact", DEFAULT, Some("delete,compact"), None),
             ("segment.bytes", "5000000", DEFAULT, None, None),
             ("segment.bytes", "5000000", SET_ON_TOPIC, Some("5000000"), None),
             ("retention.ms", "soon", DEFAULT, None, Some("retention.ms=soon")),
@@ -142,7 +137,7 @@ mod tests {
                 ..Default::default()
             };
             let mut lacking = BTreeSet::new();
-            let changes = differences(&[source], &local, &mut lacking);
+            let changes = differences(&[source], &local, FeatureLevel::KAFKA_CONFIGS, &mut lacking);
             let found =
                 (changes.first().map(|(_, value)| &**value), lacking.first().map(|name| &**name));
             assert_eq!(found, (set, lacks), "{name}={value} from {config_source}");

@@ -92,7 +92,10 @@ pub(in crate::mirror) async fn plan(run: &Run<'_>, layout: &Layout) -> Result<Ve
             continue;
         };
         match result.error_code {
-            code::NONE => topic.configs = differences(&result.configs, &local, &mut lacking),
+            code::NONE => {
+                topic.configs =
+                    differences(&result.configs, &local, machine.feature_level(), &mut lacking)
+            }
             // The same broker has just listed the topic, so it was deleted since.
             code::UNKNOWN_TOPIC_OR_PARTITION => continue,
             code::TOPIC_AUTHORIZATION_FAILED => {

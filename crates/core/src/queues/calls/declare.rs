@@ -134,6 +134,7 @@ impl Queues {
             return Ok(());
         }
         self.check_settings(&new.name, &new.topic, &new.settings)?;
+        new.maker.check_redrive(&machine, &new.name, &new.settings.dead_letter)?;
         self.check_name_is_free(&machine, new)?;
         let (topic, new_topic) = match machine.topic_by_name(&new.topic) {
             Some(_) => {
@@ -299,6 +300,7 @@ impl QueueHandle {
             let detail = setting_texts::differences(&queue.settings, &settings);
             let audit = Change::new("ConfigureQueue", "Queue", &queue.name, detail);
             let machine = self.target.cluster.machine();
+            maker.check_redrive(&machine, &queue.name, &checked.dead_letter)?;
             let change = if keeps_target || machine.feature_level() < FeatureLevel::PROTECTION {
                 QueueChange::Configure(queue.id, Box::new(settings))
             } else {

@@ -31,6 +31,20 @@ pub(super) enum Maker {
 }
 
 impl Maker {
+    /// Checks the target's `RedriveAllowPolicy`, unless the route was exported with its user. That
+    /// route may be older than the policy.
+    pub(super) fn check_redrive(
+        &self,
+        machine: &tidelog_state::metadata::Machine,
+        source: &crate::queues::QualifiedName,
+        target: &crate::queues::DeadLetterTarget,
+    ) -> Result<(), Error> {
+        match self {
+            Self::Caller => crate::queues::redrive_sources::check(machine, source, target),
+            Self::Named(_) => Ok(()),
+        }
+    }
+
     /// A file can name any user, so only a caller who could grant that user anything may name another.
     pub(super) fn named(session: &Session, user: Option<Delegator>) -> Result<Self, Error> {
         if let Some(Delegator { user, groups, .. }) = &user {

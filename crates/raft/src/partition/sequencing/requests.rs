@@ -4,6 +4,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use tidelog_state::partition::FirstSequence;
 use tidelog_types::batch::Info;
 use tidelog_types::transaction::{Marker, TransactionNumber};
 use tidelog_types::{ErrorCode, NodeId, Offset, ProducerEpoch, Timestamp};
@@ -100,11 +101,11 @@ pub(crate) struct Append {
 /// Which checks a queued batch gets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum AppendKind {
-    Plain,
+    Plain(FirstSequence),
     /// Records that must start at this offset.
     At(Offset),
     /// Records of a transaction, with its number if the coordinator was asked for it.
-    Transactional(Option<TransactionNumber>),
+    Transactional(Option<TransactionNumber>, FirstSequence),
     Marker(Marker),
     /// A mirror's batch, which must start at this offset, under this revision of the write mode.
     Mirrored {

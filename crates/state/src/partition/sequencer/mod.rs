@@ -27,7 +27,7 @@ use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber};
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Term, Timestamp, batch, canary};
 
 use super::overlay::Overlay;
-use super::producers::{BatchId, ProducerTable};
+use super::producers::{BatchId, FirstSequence, ProducerTable};
 use super::time_guard::TimeGuard;
 use super::transaction_gate::TransactionGate;
 use super::{
@@ -155,11 +155,22 @@ impl Sequencer {
     /// `now` determines which producers are idle enough to evict. It must not run ahead of real
     /// time, even if the clock jumps, or a producer that can still retry could be evicted.
     pub fn offer(&mut self, batch: &batch::Info, now: Timestamp) -> Decision {
+        self.offer_from(batch, FirstSequence::Zero, now)
+    }
+
+    /// Like [`Sequencer::offer`], but an unknown producer may begin at `start`.
+    #[doc(hidden)]
+    pub fn offer_from(
+        &mut self,
+        batch: &batch::Info,
+        start: FirstSequence,
+        now: Timestamp,
+    ) -> Decision {
         if self.state != State::Running {
             return Decision::Hold;
         }
         let batch_id = BatchId::of(batch);
-        match batch_id.map_or(Ok(()), |batch_id| self.check(&batch_id, now)) {
+        match batch_id.map_or(Ok(()), |batch_id| self.check(&batch_id, start, now)) {
             Ok(()) if self.transactions.is_open(batch.producer_id) => {
                 Decision::Reject(ErrorCode::InvalidTxnState)
             }
@@ -191,6 +202,18 @@ impl Sequencer {
         number: Option<TransactionNumber>,
         now: Timestamp,
     ) -> Decision {
+        self.offer_transactional_from(batch, number, FirstSequence::Zero, now)
+    }
+
+    /// Like [`Sequencer::offer_transactional`], but an unknown producer may begin at `start`.
+    #[doc(hidden)]
+    pub fn offer_transactional_from(
+        &mut self,
+        batch: &batch::Info,
+        number: Option<TransactionNumber>,
+        start: FirstSequence,
+        now: Timestamp,
+    ) -> Decision {
         if self.state != State::Running {
             return Decision::Hold;
         }
@@ -198,7 +221,7 @@ impl Sequencer {
             return Decision::Reject(ErrorCode::InvalidRecord);
         };
         let producer = ProducerIdentity::new(batch_id.producer, batch_id.epoch);
-        let checked = match self.check(&batch_id, now) {
+        let checked = match self.check(&batch_id, start, now) {
             Err(retry @ (Decision::Duplicate { .. } | Decision::InFlight { .. })) => Err(retry),
             in_sequence => self.transactions.check_batch(producer, number).and(in_sequence),
         };

@@ -5,7 +5,8 @@ use tidelog_types::{ErrorCode, ProducerId, Timestamp, batch};
 use super::Sequencer;
 use crate::partition::Decision;
 use crate::partition::producers::{
-    BatchId, BatchMetadata, PRODUCER_KEPT_MS_MIN, SequenceCheck, check_sequence,
+    BATCHES_REMEMBERED, BatchId, BatchMetadata, FirstSequence, PRODUCER_KEPT_MS_MIN, SequenceCheck,
+    check_sequence,
 };
 
 impl Sequencer {
@@ -27,14 +28,19 @@ impl Sequencer {
 
     /// Checks a batch's producer epoch and sequence number against the producer's earlier batches,
     /// both applied and in flight.
-    pub(super) fn check(&self, batch_id: &BatchId, now: Timestamp) -> Result<(), Decision> {
+    pub(super) fn check(
+        &self,
+        batch_id: &BatchId,
+        start: FirstSequence,
+        now: Timestamp,
+    ) -> Result<(), Decision> {
         let applied = self.producers.find(batch_id.producer);
         let newest = self.expected(batch_id.producer);
         // A producer that has been idle for long may be evicted from the producer table before this
         // batch is applied. Treat it like a new producer, which needs room in the table.
         let is_kept = self.overlay.contains(batch_id.producer)
             || applied.is_some_and(|it| now.0 - it.append_time().0 < PRODUCER_KEPT_MS_MIN);
-        match check_sequence(batch_id, newest) {
+        match check_sequence(batch_id, newest, start) {
             SequenceCheck::InSequence
                 if !is_kept && !self.has_capacity_for(batch_id.producer, now) =>
             {
@@ -60,7 +66,9 @@ impl Sequencer {
         // Clients treat DUPLICATE_SEQUENCE_NUMBER as success. Return it only if the whole batch
         // precedes the oldest batch that the partition remembers for this producer. A batch that
         // overlaps the remembered ones has different boundaries, and may contain unwritten records.
-        let oldest = applied.and_then(|producer| producer.batches.first());
+        // With fewer batches, the oldest one is the producer's first here, whatever its sequence.
+        let full = applied.filter(|producer| producer.batches.len() == BATCHES_REMEMBERED);
+        let oldest = full.and_then(|producer| producer.batches.first());
         Decision::Reject(match oldest {
             Some(oldest) if batch_id.precedes(oldest.base_sequence) => ErrorCode::DuplicateSequence,
             _ => ErrorCode::OutOfOrderSequence,

@@ -10,10 +10,9 @@ use tidelog_core::{Error, invalid};
 use tidelog_kafka::messages::{
     alter_configs as replacing, incremental_alter_configs as incremental,
 };
-use tidelog_types::ErrorCode;
+use tidelog_types::{ErrorCode, FeatureLevel};
 
 use super::broker_names::{broker_name, topic_name};
-use super::spelling::{items, join, normalize};
 use super::{Resource, TOPIC, groups};
 use crate::kafka::Context;
 use crate::kafka::admin::failure::{Failure, fields};
@@ -152,7 +151,8 @@ async fn alter(
     if let Some(Edit { name, .. }) = edits.iter().find(|edit| !names.insert(edit.name)) {
         return Err(Failure::invalid_request(format!("{name} is specified more than once")));
     }
-    let edit = |current: &[ScopedConfig]| changes(resource, current, edits, unnamed);
+    let level = admin.feature_level();
+    let edit = |current: &[ScopedConfig]| changes(resource, current, edits, unnamed, level);
     Ok(admin.change_configs(resource.topic(), &edit).await?)
 }
 
@@ -163,6 +163,7 @@ fn changes(
     current: &[ScopedConfig],
     edits: &[Edit<'_>],
     unnamed: Unnamed,
+    level: FeatureLevel,
 ) -> Result<ConfigChanges, Error> {
     let mut changes = ConfigChanges::new();
     for edit in edits {
@@ -172,7 +173,10 @@ fn changes(
             Resource::Broker(_) => None,
         };
         match (name, current.iter().find(|config| Some(config.spec.name()) == name)) {
-            (Some(name), Some(config)) => changes.push((name.to_owned(), new_value(config, edit)?)),
+            (Some(name), Some(config)) => {
+                let value = new_value(config, edit)?;
+                changes.push((name.to_owned(), value.map(|it| config.spec.from_kafka(&it, level))));
+            }
             // As in Kafka, deleting an unknown config succeeds. MirrorMaker relies on this: it
             // deletes every config that the source topic doesn't set, including configs that exist
             // only in the source cluster's version of Kafka.
@@ -221,23 +225,27 @@ fn is_set_on(resource: Resource<'_>, config: &ScopedConfig) -> bool {
 /// Returns the config's value after `edit`, or `None` if the edit deletes the override.
 fn new_value(config: &ScopedConfig, edit: &Edit<'_>) -> Result<Option<String>, Error> {
     let Edit { name, operation, value } = *edit;
-    let (current, is_list) = (config.value(), config.spec.value_type() == ConfigType::List);
+    let (current, is_list) = (config.kafka_value(), config.spec.value_type() == ConfigType::List);
     Ok(Some(match (operation, value) {
         (DELETE, _) => return Ok(None),
         (SET | APPEND | SUBTRACT, None) => return Err(invalid(format!("{name} has no value"))),
-        (SET, Some(value)) => normalize(config.spec.name(), value),
+        (SET, Some(value)) => value.to_owned(),
         (APPEND | SUBTRACT, _) if !is_list => {
             let message = format!("cannot append to or subtract from {name}, which is not a list");
             return Err(Error::new(ErrorCode::InvalidConfig, message));
         }
-        (APPEND, Some(value)) => join(items(&current).chain(items(value))),
+        (APPEND, Some(value)) => format!("{current},{value}"),
         (SUBTRACT, Some(value)) => {
             let mut kept: BTreeSet<_> = items(&current).collect();
             items(value).for_each(|item| _ = kept.remove(item));
-            join(items(&current).filter(|item| kept.contains(item)))
+            Vec::from_iter(items(&current).filter(|item| kept.contains(item))).join(",")
         }
         _ => return Err(invalid(format!("unknown operation {operation} on {name}"))),
     }))
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim)
 }
 
 fn read_only(name: &str) -> Error {

@@ -3,6 +3,7 @@
 use tidelog_core::admin::{BrokerInfo, ConfigType};
 
 use super::{DEFAULT_CONFIG, STATIC_BROKER_CONFIG};
+use crate::kafka::versions::COMPATIBLE_RELEASE;
 
 /// A Kafka broker config, with the value that describes this broker.
 pub(super) struct Setting {
@@ -40,6 +41,7 @@ pub(super) fn settings(broker: &BrokerInfo) -> Vec<Setting> {
         fixed("delete.topic.enable", Boolean, &true),
         set("group.consumer.session.timeout.ms", Int, &broker.group_session_timeout.as_millis()),
         set("group.initial.rebalance.delay.ms", Int, &rebalance_delay),
+        fixed("inter.broker.protocol.version", String, &COMPATIBLE_RELEASE),
         fixed("log.cleaner.enable", Boolean, &true),
         set("log.dirs", List, &broker.data_dir.display()),
         // `log.retention.hours` and `log.roll.hours` always report the built-in default of 7 days.
@@ -51,5 +53,6 @@ pub(super) fn settings(broker: &BrokerInfo) -> Vec<Setting> {
         set("num.partitions", Int, &broker.default_partitions),
         offsets_retention,
         fixed("process.roles", List, &"broker,controller"),
+        fixed("tidelog.version", String, &env!("CARGO_PKG_VERSION")),
     ]
 }

@@ -98,7 +98,7 @@ fn broker_entry(config: &ScopedConfig) -> Option<Entry> {
 fn entry(name: &str, config: &ScopedConfig) -> Entry {
     Entry {
         name: name.to_owned(),
-        value: Some(config.value()),
+        value: Some(config.kafka_value()),
         config_source: source_id(config.source()),
         synonyms: synonyms(config),
         config_type: type_id(config.spec.value_type()),
@@ -116,9 +116,14 @@ fn synonyms(config: &ScopedConfig) -> Vec<DescribeConfigsSynonym> {
         (inherited, config.cluster.clone(), DYNAMIC_DEFAULT_BROKER_CONFIG),
         (inherited, Some(config.spec.default_value()), DEFAULT_CONFIG),
     ];
-    let set = scopes.into_iter().filter(|(_, value, _)| value.is_some());
-    set.map(|(name, value, source)| DescribeConfigsSynonym { name: name.to_owned(), value, source })
-        .collect()
+    let synonym = |(name, value, source): (&str, Option<String>, i8)| {
+        let value = match value? {
+            _ if source == source_id(config.source()) => config.kafka_value(),
+            overridden => config.spec.to_kafka(overridden),
+        };
+        Some(DescribeConfigsSynonym { name: name.to_owned(), value: Some(value), source })
+    };
+    scopes.into_iter().filter_map(synonym).collect()
 }
 
 fn setting_entry(Setting { name, value_type, value, source }: Setting) -> Entry {

@@ -15,7 +15,6 @@ mod broker_settings;
 mod describe;
 mod groups;
 mod list;
-mod spelling;
 
 use tidelog_core::admin::ConfigSource;
 use tidelog_types::BrokerId;
@@ -23,7 +22,6 @@ use tidelog_types::BrokerId;
 pub(in crate::kafka) use self::alter::{alter_configs, incremental_alter_configs};
 pub(in crate::kafka) use self::describe::describe_configs;
 pub(in crate::kafka) use self::list::list_config_resources;
-pub(super) use self::spelling::normalize;
 use super::failure::Failure;
 
 /// Kafka's ids of resource types.

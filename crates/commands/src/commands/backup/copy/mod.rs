@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 use tidelog_client::admin::{ConfigSource, NewTopic, TopicDescription};
-use tidelog_client::{Client, Compression, Error};
+use tidelog_client::{Client, Error};
 use tidelog_types::inventory;
 use tidelog_types::{Offset, TopicName};
 
@@ -115,7 +115,7 @@ async fn copy(
         source: &source.name,
         target,
         partitions: args.partitions,
-        compression: args.compression.into(),
+        compression: args.compression.map(Into::into),
     };
     let counts = transfer
         .run(&vec![Offset::ZERO; source.partitions.len()], &|record| {
@@ -148,7 +148,7 @@ pub(crate) async fn save_records(
         .await?;
     }
     let starts = Vec::from_iter(ranges.iter().map(|range| range.start));
-    let transfer = Transfer { client, source, target, partitions, compression: Compression::Zstd };
+    let transfer = Transfer { client, source, target, partitions, compression: None };
     transfer.run(&starts, &|record| Ok(Some(record.partition))).await.map(drop)
 }
 

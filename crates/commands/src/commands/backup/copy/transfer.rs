@@ -33,7 +33,9 @@ pub(super) struct Transfer<'a> {
     pub(super) target: &'a TopicName,
     /// The target's number of partitions.
     pub(super) partitions: u32,
-    pub(super) compression: Compression,
+    /// Without one, the records are written uncompressed up to the source's first compressed batch,
+    /// and with that batch's codec from then on. The source's consumers may know no other codec.
+    pub(super) compression: Option<Compression>,
 }
 
 impl Transfer<'_> {
@@ -50,17 +52,18 @@ impl Transfer<'_> {
         // The target may be any topic, so nothing is written to it before its records are checked.
         if held.iter().any(|count| *count > 0) {
             let expected =
-                self.scan("checking", starts, place, async |record| Ok(is_held(record))).await?;
+                self.scan("checking", starts, place, async |record, _| Ok(is_held(record))).await?;
             self.compare(&expected, &held).await?;
         }
-        let producer = self.client.producer().compression(self.compression);
-        let producer = producer
-            .record_bytes_max(DECOMPRESSED_BYTES_MAX)
-            .buffer_bytes(DECOMPRESSED_BYTES_MAX)
-            .build()
-            .await?;
+        let mut compression = self.compression;
+        let mut producer = self.producer(compression.unwrap_or(Compression::None)).await?;
         let mut in_flight = VecDeque::new();
-        let write = async |record: &Consumed| {
+        let write = async |record: &Consumed, stored_with: Compression| {
+            if compression.is_none() && stored_with != Compression::None {
+                // Only one producer may have records in flight, or they could change places.
+                self.settle(&mut in_flight, 0).await?;
+                producer = self.producer(*compression.insert(stored_with)).await?;
+            }
             if !is_held(record) {
                 in_flight.push_back((record.offset, self.send(&producer, record).await?));
                 self.settle(&mut in_flight, IN_FLIGHT_MAX).await?;
@@ -73,14 +76,21 @@ impl Transfer<'_> {
         self.compare(&expected, &counts).await.map(|()| counts)
     }
 
-    /// Passes each source record to `visit`, with its partition and offset in the target. Sums up those
-    /// for which that returns `true`.
+    async fn producer(&self, compression: Compression) -> Result<Producer, Failure> {
+        let producer = self.client.producer().compression(compression);
+        let producer =
+            producer.record_bytes_max(DECOMPRESSED_BYTES_MAX).buffer_bytes(DECOMPRESSED_BYTES_MAX);
+        Ok(producer.build().await?)
+    }
+
+    /// Passes each source record to `visit`, with its partition and offset in the target, and with its
+    /// codec in the source. Sums up those for which that returns `true`.
     async fn scan(
         &self,
         label: &'static str,
         starts: &[Offset],
         place: Place<'_>,
-        mut visit: impl AsyncFnMut(&Consumed) -> Result<bool, Failure>,
+        mut visit: impl AsyncFnMut(&Consumed, Compression) -> Result<bool, Failure>,
     ) -> Result<Sums, Failure> {
         let partitions = stored::partitions(self.source, starts.len());
         let firsts = offsets::list(self.client, &partitions, OffsetAt::Earliest).await?;
@@ -108,12 +118,13 @@ impl Transfer<'_> {
                 stored::reader(self.client, [(partition, Position::Offset(start), end.offset)])
                     .await?;
             while let Some(record) = reader.recv().await? {
+                let compression = record.compression;
                 let mut record = consumed(record);
                 let Some(partition) = place(&record)? else { continue };
                 record.partition = partition;
                 record.offset = next[record.partition.0 as usize];
                 next[record.partition.0 as usize] = record.offset.next();
-                if visit(&record).await? {
+                if visit(&record, compression).await? {
                     sums.add(&record).expect("the offsets ascend");
                 }
                 done += 1;

@@ -1,0 +1,239 @@
+//! Lets an idempotent producer continue in a partition that does not know it.
+//!
+//! That happens when the partition has evicted the producer, or when its topic was created again.
+//! Kafka then accepts any sequence. But the batch may have overtaken an earlier one that failed, and
+//! that one would be lost or reordered (KAFKA-15591).
+//!
+//! The broker therefore refuses such a batch once, with an error that every client retries. A client
+//! always resends from its oldest batch without an ack. So a batch whose sequence is not above the
+//! previous one of its connection has overtaken nothing, and the partition may start from it.
+//!
+//! ```text
+//! sequence   5          6         7         5         6         7
+//! response   NOT_LEADER refused   refused   written   written   written
+//!                                           └ not above 7
+//! ```
+
+use std::collections::BTreeMap;
+
+use tidelog_core::FirstSequence;
+use tidelog_kafka::Uuid;
+use tidelog_types::batch::Info;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// The most refused streams that a connection remembers. It refuses further ones again.
+const STREAMS_MAX: usize = 1024;
+
+/// How many batches a full connection refuses before it forgets its streams. Their partitions may
+/// have moved to another broker, so that their producers never resend here.
+const OVERFLOWS_MAX: usize = 64 * STREAMS_MAX;
+
+/// An idempotent batch of a request. A request sets either the topic's name or its id.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sequenced<'a> {
+    pub(super) topic: (&'a str, Uuid),
+    pub(super) partition: i32,
+    pub(super) info: &'a Info,
+}
+
+/// The batches of one producer epoch to one partition.
+type Stream = (String, Uuid, i32, i64, i16);
+
+/// The refused batches of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Resends {
+    state: watch::Sender<State>,
+    /// The number of requests that were admitted.
+    admitted: u64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The sequence of the last answered batch of each stream whose partition does not know it.
+    refused: BTreeMap<Stream, i32>,
+    overflows: usize,
+    /// The number of requests whose batches all have their results.
+    answered: u64,
+}
+
+/// Records the results of one request's batches, in order. Drop it after the last one.
+#[derive(Debug)]
+pub(super) struct Results(watch::Sender<State>);
+
+/// What has become of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Written,
+    UnknownProducer,
+    Failed,
+}
+
+impl Resends {
+    /// Decides where the partition may start if it does not know the producer of `batch`.
+    pub(super) async fn first_sequence(
+        &self,
+        batch: Sequenced<'_>,
+        deadline: Instant,
+    ) -> FirstSequence {
+        if self.state.borrow().refused.is_empty() {
+            return FirstSequence::Zero;
+        }
+        let stream = batch.stream();
+        if !self.state.borrow().refused.contains_key(&stream) {
+            return FirstSequence::Zero;
+        }
+        // The previous batch of the stream is known only once the earlier requests have results.
+        let mut changes = self.state.subscribe();
+        let answered = changes.wait_for(|state| state.answered == self.admitted);
+        if timeout_at(deadline, answered).await.is_err() {
+            return FirstSequence::Zero;
+        }
+        let is_resent = self.state.send_if_modified(|state| {
+            let previous = state.refused.get(&stream);
+            previous.is_some_and(|previous| !follows(batch.info.base_sequence, *previous))
+                && state.refused.remove(&stream).is_some()
+        });
+        if is_resent { FirstSequence::Any } else { FirstSequence::Zero }
+    }
+
+    /// Ends the admission of a request.
+    pub(super) fn admitted(&mut self) -> Results {
+        self.admitted += 1;
+        Results(self.state.clone())
+    }
+}
+
+impl Results {
+    pub(super) fn record(&self, batch: Sequenced<'_>, outcome: Outcome) {
+        if outcome == Outcome::UnknownProducer || !self.0.borrow().refused.is_empty() {
+            self.0.send_modify(|state| state.record(batch, outcome));
+        }
+    }
+}
+
+impl Drop for Results {
+    fn drop(&mut self) {
+        // Waking costs more than counting, and the connection rarely waits.
+        let is_awaited = || self.0.receiver_count() > 0;
+        self.0.send_if_modified(|state| {
+            state.answered += 1;
+            is_awaited()
+        });
+    }
+}
+
+impl State {
+    fn record(&mut self, batch: Sequenced<'_>, outcome: Outcome) {
+        let stream = batch.stream();
+        let sequence = batch.info.base_sequence;
+        let is_full = self.refused.len() >= STREAMS_MAX;
+        match (outcome, self.refused.get_mut(&stream)) {
+            (Outcome::Written, _) => _ = self.refused.remove(&stream),
+            (_, Some(previous)) => *previous = sequence,
+            (Outcome::Failed, None) => {}
+            (Outcome::UnknownProducer, None) if is_full => self.overflow(),
+            (Outcome::UnknownProducer, None) => _ = self.refused.insert(stream, sequence),
+        }
+    }
+
+    fn overflow(&mut self) {
+        self.overflows += 1;
+        if self.overflows.is_multiple_of(OVERFLOWS_MAX) {
+            self.refused.clear();
+        }
+    }
+}
+
+impl Sequenced<'_> {
+    fn stream(&self) -> Stream {
+        let Self { topic: (name, id), partition, info } = *self;
+        (format!("{name:.255}"), id, partition, info.producer_id.0, info.producer_epoch.0)
+    }
+}
+
+/// Whether `sequence` comes after `previous`. Sequences wrap from `i32::MAX` to 0.
+fn follows(sequence: i32, previous: i32) -> bool {
+    (1..1 << 30).contains(&(sequence.wrapping_sub(previous) & i32::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tidelog_types::batch::{Builder, Codec, NewRecord};
+    use tidelog_types::{ProducerEpoch, ProducerId};
+
+    use super::*;
+
+    fn info(sequence: i32) -> Info {
+        let mut builder = Builder::new();
+        builder.push(&NewRecord::default()).unwrap();
+        let producer = Some((ProducerId(1), ProducerEpoch(0), sequence));
+        Info::read(&builder.finish(Codec::None, producer).unwrap()).unwrap()
+    }
+
+    fn batch(partition: i32, info: &Info) -> Sequenced<'_> {
+        Sequenced { topic: ("orders", Uuid(0)), partition, info }
+    }
+
+    async fn may_start(resends: &Resends, partition: i32, sequence: i32) -> bool {
+        let deadline = Instant::now() + Duration::from_secs(1);
+        resends.first_sequence(batch(partition, &info(sequence)), deadline).await
+            == FirstSequence::Any
+    }
+
+    #[tokio::test]
+    async fn only_the_batch_from_which_the_client_resends_may_start() {
+        use Outcome::{Failed, UnknownProducer};
+        let mut resends = Resends::default();
+        for (sequence, expected, outcome) in [
+            (5, false, Failed),
+            (6, false, UnknownProducer),
+            (7, false, UnknownProducer),
+            // The oldest batch fails again, and the next one must not overtake it.
+            (5, true, Failed),
+            (6, false, UnknownProducer),
+            // The client has given up on batch 5.
+            (6, true, Failed),
+            (i32::MAX, false, UnknownProducer),
+            (1, false, UnknownProducer),
+            (i32::MAX, true, Failed),
+        ] {
+            assert_eq!(may_start(&resends, 0, sequence).await, expected, "{sequence}");
+            resends.admitted().record(batch(0, &info(sequence)), outcome);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_does_not_overtake_one_without_a_result() {
+        let mut resends = Resends::default();
+        let (sixth, fifth) = (resends.admitted(), resends.admitted());
+        sixth.record(batch(0, &info(6)), Outcome::UnknownProducer);
+        drop(sixth);
+        assert!(!may_start(&resends, 0, 6).await);
+        let answer = async move { fifth.record(batch(0, &info(5)), Outcome::Failed) };
+        assert!(!tokio::join!(may_start(&resends, 0, 6), answer).0);
+        assert!(may_start(&resends, 0, 5).await);
+    }
+
+    #[tokio::test]
+    async fn more_streams_than_the_limit_start_one_round_after_the_other() {
+        let mut resends = Resends::default();
+        let mut waiting = Vec::from_iter(0..3 * STREAMS_MAX as i32);
+        for _ in 0..4 {
+            let mut refused = Vec::new();
+            for partition in waiting {
+                if !may_start(&resends, partition, 5).await {
+                    refused.push(partition);
+                }
+            }
+            let (results, info) = (resends.admitted(), info(5));
+            for partition in &refused {
+                results.record(batch(*partition, &info), Outcome::UnknownProducer);
+            }
+            waiting = refused;
+        }
+        assert_eq!(waiting, [0; 0]);
+    }
+}

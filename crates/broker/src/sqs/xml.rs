@@ -1,0 +1,116 @@
+//! Translates a JSON response into the XML of the query protocol.
+//!
+//! A list repeats its element without a wrapper, and a map is such a list of pairs. Element names
+//! come only from the handlers. Everything that a user has chosen is text.
+
+use serde_json::Value;
+
+use super::failure::Failure;
+use super::record::is_allowed;
+
+const NAMESPACE: &str = "http://queue.amazonaws.com/doc/2012-11-05/";
+
+/// The response to `action`, which must be one that the listener has.
+pub(super) fn response(action: &str, result: &Value, request_id: &str) -> String {
+    let mut xml = Xml { text: String::new(), action };
+    xml.element(&format!("{action}Result"), result);
+    xml.wrap("ResponseMetadata", |xml| xml.leaf("RequestId", request_id));
+    document(&format!("{action}Response"), &xml.text)
+}
+
+pub(super) fn error(failure: &Failure, request_id: &str) -> String {
+    let mut xml = Xml { text: String::new(), action: "" };
+    xml.wrap("Error", |xml| {
+        xml.leaf("Type", failure.fault());
+        xml.leaf("Code", &failure.query_code());
+        xml.leaf("Message", &failure.message);
+    });
+    xml.leaf("RequestId", request_id);
+    document("ErrorResponse", &xml.text)
+}
+
+fn document(root: &str, content: &str) -> String {
+    format!(
+        r#"<?xml version="1.0" encoding="UTF-8"?><{root} xmlns="{NAMESPACE}">{content}</{root}>"#
+    )
+}
+
+struct Xml<'a> {
+    text: String,
+    action: &'a str,
+}
+
+impl Xml<'_> {
+    fn element(&mut self, name: &str, value: &Value) {
+        match value {
+            Value::Null => {}
+            Value::String(text) => self.leaf(name, text),
+            Value::Bool(_) | Value::Number(_) => self.leaf(name, &value.to_string()),
+            Value::Array(items) => items.iter().for_each(|item| self.element(name, item)),
+            Value::Object(members) => self.wrap(name, |xml| {
+                members.iter().for_each(|(member, value)| xml.member(member, value));
+            }),
+        }
+    }
+
+    fn member(&mut self, member: &str, value: &Value) {
+        match member {
+            "Attributes" => self.map("Attribute", "Name", value),
+            "MessageAttributes" => self.map("MessageAttribute", "Name", value),
+            "Tags" => self.map("Tag", "Key", value),
+            "Messages" => self.element("Message", value),
+            "QueueUrls" | "queueUrls" => self.element("QueueUrl", value),
+            "Failed" => self.element("BatchResultErrorEntry", value),
+            "Successful" | "Results" => self.element(&format!("{}ResultEntry", self.action), value),
+            _ => self.element(member, value),
+        }
+    }
+
+    fn map(&mut self, name: &str, key_name: &str, map: &Value) {
+        for (key, value) in map.as_object().into_iter().flatten() {
+            self.wrap(name, |xml| {
+                xml.leaf(key_name, key);
+                xml.element("Value", value);
+            });
+        }
+    }
+
+    fn leaf(&mut self, name: &str, text: &str) {
+        self.wrap(name, |xml| text.chars().for_each(|character| xml.escape(character)));
+    }
+
+    fn wrap(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
+        self.text.extend(["<", name, ">"]);
+        content(self);
+        self.text.extend(["</", name, ">"]);
+    }
+
+    fn escape(&mut self, character: char) {
+        match character {
+            '&' => self.text.push_str("&amp;"),
+            '<' => self.text.push_str("&lt;"),
+            '>' => self.text.push_str("&gt;"),
+            // A parser would turn it into a line feed, and the message's digest would be wrong.
+            '\r' => self.text.push_str("&#xD;"),
+            _ if is_allowed(character) => self.text.push(character),
+            _ => self.text.push(char::REPLACEMENT_CHARACTER),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_and_values_of_a_map_stay_text() {
+        let xml = response("ListQueueTags", &json!({"Tags": {"<a>": "]]>&\r\0"}}), "1");
+        let tag = "<Tag><Key>&lt;a&gt;</Key><Value>]]&gt;&amp;&#xD;\u{fffd}</Value></Tag>";
+        assert!(
+            xml.contains(&format!("<ListQueueTagsResult>{tag}</ListQueueTagsResult>")),
+            "{xml}"
+        );
+    }
+}
