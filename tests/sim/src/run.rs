@@ -65,6 +65,9 @@ struct Arguments {
     /// Run the balancer with 3 to 12 brokers, finite disks, uneven racks and a growing topic
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "only_application", "replace", "every_workload"])]
     only_balancer: bool,
+    /// Like --only-queues, for Kafka producers that a partition evicts, or whose topic is recreated
+    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "only_application", "only_balancer", "replace", "every_workload"])]
+    only_forgotten: bool,
     /// Wipe a disk in every seed, and replace that broker under further faults
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined"])]
     replace: bool,
@@ -134,6 +137,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = flag.or(arguments.only_compaction.then_some("--only-compaction"));
     let flag = flag.or(arguments.only_application.then_some("--only-application"));
     let flag = flag.or(arguments.only_balancer.then_some("--only-balancer"));
+    let flag = flag.or(arguments.only_forgotten.then_some("--only-forgotten"));
     let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
@@ -169,6 +173,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_application();
     } else if arguments.only_balancer {
         plan.focus_on_balancer();
+    } else if arguments.only_forgotten {
+        plan.focus_on_forgotten_producers();
     } else if arguments.replace {
         plan.add_replacement();
     }

@@ -16,6 +16,7 @@ use crate::figures::Figures;
 use crate::grouping::MEMBERS;
 use crate::history::{Changes, Shared, Shown, Violation};
 use crate::invariants::{self, replicas_agree, rot_is_found};
+use crate::kafka::RESUMED;
 use crate::mirroring::Standby;
 use crate::observer::Observer;
 use crate::plan::Plan;
@@ -96,6 +97,7 @@ pub(crate) struct Report {
     workloads: Vec<&'static str>,
     has_only_keys: bool,
     has_only_combined: bool,
+    forgets_producers: bool,
     /// The scenario and the counters of a run with `--only-application`.
     application: Option<(String, Figures)>,
     simulated: Duration,
@@ -117,6 +119,7 @@ impl Report {
         let has_few_acks = match self.has_only_keys {
             true => self.keys.get("key versions").unwrap_or(0) < KEY_VERSIONS_MIN,
             _ if self.has_only_combined => self.queues.get(ACCOUNTED).unwrap_or(0) < MESSAGES_MIN,
+            _ if self.forgets_producers => self.kafka.get(RESUMED).is_none(),
             false => self.acked < ACKED_MIN,
         };
         why(has_few_acks, "acks").or_else(|| why(fired < FAULTS_MIN, "faults"))
@@ -182,6 +185,9 @@ impl fmt::Display for Report {
         if let Some(acked) = self.kafka.get("Kafka records acked") {
             let read = self.kafka.get("Kafka records read").unwrap_or(0);
             write!(f, ", {acked} acked and {read} read by Kafka clients")?;
+        }
+        if let Some(resumed) = self.kafka.get(RESUMED) {
+            write!(f, ", {resumed} {RESUMED}")?;
         }
         if let Some(committed) = self.transactions.get("transactions committed") {
             write!(f, ", {committed} transactions committed")?;
@@ -290,6 +296,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         balancer: history.balancer.clone(),
         has_only_keys: plan.has_only_keys,
         has_only_combined: plan.has_only_combined,
+        forgets_producers: plan.forgets_producers,
         application: None,
         excused_waits: history.torn_tail_waits.count(),
         workloads: workloads::of(plan),
@@ -366,6 +373,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         }
         if stage.plan.keys {
             clients.spawn_local(stage.clone().run_keys());
+        }
+        if stage.plan.forgets_producers {
+            clients.spawn_local(stage.clone().forget_producers());
         }
         if stage.plan.queues {
             clients.spawn_local(stage.clone().run_queues());

@@ -16,6 +16,7 @@ use crate::cluster::{COORDINATORS, REPLICAS};
 use crate::combined::{DEAD_MIXED, MIXED};
 use crate::dice::Dice;
 use crate::invariants::the_removed_hold_nothing::{self, Seen, SeenPartition};
+use crate::kafka::RECREATED;
 use crate::keys::REGISTERS;
 use crate::mirroring::EVENTS;
 use crate::queues::{DEAD_JOBS, JOBS};
@@ -227,6 +228,7 @@ impl Stage {
             (self.plan.combined, MIXED),
             (self.plan.combined, DEAD_MIXED),
             (self.plan.mirror, EVENTS),
+            (self.plan.forgets_producers, RECREATED),
         ];
         let others = others.into_iter().filter_map(|(is_there, topic)| is_there.then_some(topic));
         for topic in [TOPIC].into_iter().chain(others) {

@@ -19,10 +19,18 @@ pub(crate) struct SimClock {
     wrong_by_ms: Arc<AtomicI64>,
 }
 
+/// The time that all clocks have skipped. A process runs one seed.
+static SKIPPED_MS: AtomicI64 = AtomicI64::new(0);
+
 impl SimClock {
     /// Shifts the clock by `ms` milliseconds.
     pub(crate) fn jump(&self, ms: i64) {
         self.wrong_by_ms.fetch_add(ms, Ordering::Relaxed);
+    }
+
+    /// Moves all clocks of the run forward, as if `ms` milliseconds had passed.
+    pub(crate) fn skip(ms: i64) {
+        SKIPPED_MS.fetch_add(ms, Ordering::Relaxed);
     }
 
     /// Sets the clock right.
@@ -32,6 +40,7 @@ impl SimClock {
 
     fn time(&self) -> Timestamp {
         let since = turmoil::sim_elapsed().unwrap_or_default().as_millis() as i64;
+        let since = since + SKIPPED_MS.load(Ordering::Relaxed);
         Timestamp(EPOCH_MS + since + self.wrong_by_ms.load(Ordering::Relaxed))
     }
 }

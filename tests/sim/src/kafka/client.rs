@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 use std::slice;
 use std::time::Duration;
 
@@ -72,8 +73,8 @@ impl Client {
     pub(super) fn new(stage: &Stage, name: &str) -> Self {
         let mut dice = Dice::new(stage.plan.seed, &format!("kafka client {name}"));
         let mut version = |api: &ApiKey| {
-            let all: Vec<_> = api.versions().collect();
-            (*api, if dice.percent(40) { *api.versions().end() } else { dice.pick(&all) })
+            let all: Vec<_> = drawn_versions(*api).collect();
+            (*api, if dice.percent(40) { all[all.len() - 1] } else { dice.pick(&all) })
         };
         // The client sends none of the APIs that were declared later. Drawing their versions would
         // change the run of every recorded seed.
@@ -171,7 +172,12 @@ impl Client {
         brokers.iter().for_each(|it| self.learn_address(it.node_id, &it.host, it.port));
         let Some(topic) = self.only(ApiKey::Metadata, topics) else { return };
         if self.succeeded(ApiKey::Metadata, topic.error_code, &METADATA_RETRIABLE) {
-            self.metadata.borrow_mut().topic_id = topic.topic_id;
+            // The leader epochs of a topic that was created again start anew.
+            if std::mem::replace(&mut self.metadata.borrow_mut().topic_id, topic.topic_id)
+                != topic.topic_id
+            {
+                self.metadata.borrow_mut().leaders.clear();
+            }
             topic.partitions.iter().for_each(|partition| self.update_leader(partition));
         }
     }
@@ -321,5 +327,17 @@ impl Client {
 
     pub(super) fn log(&self, what: impl Display) {
         self.stage.trace.line(format_args!("{} {what}", self.name));
+    }
+}
+
+/// The versions that a client may send. The others differ only in their encoding, or lack the
+/// leader epochs that the client checks. Another range would change the run of recorded seeds.
+fn drawn_versions(api: ApiKey) -> RangeInclusive<i16> {
+    match api {
+        ApiKey::Fetch => 4..=16,
+        ApiKey::ListOffsets => 1..=7,
+        ApiKey::OffsetCommit => 2..=9,
+        ApiKey::OffsetForLeaderEpoch => 2..=4,
+        _ => api.versions(),
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! producer, reader, member   the workloads
+//! forgetting                 evictions and recreated topics, under a `forgotten_producer`
 //! transactional              a transactional producer and a read-committed reader
 //! fetcher                    positions, long polls and leader epoch validation
 //! coordinator                finds a group's coordinator, commits and fetches offsets
@@ -27,11 +28,15 @@ mod consumer_protocol;
 mod coordinator;
 mod fetch_session;
 mod fetcher;
+mod forgetting;
+mod forgotten_producer;
 mod member;
 mod producer;
 mod reader;
 mod transactional;
 
+pub(crate) use self::forgetting::RECREATED;
+pub(crate) use self::forgotten_producer::RESUMED;
 use crate::dice::Dice;
 use crate::grouping::MEMBERS;
 

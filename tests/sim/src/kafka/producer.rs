@@ -28,7 +28,7 @@ use crate::workload::{DELIVERY, Failure, Stage, TOPIC, now};
 const IN_FLIGHT_MAX: usize = 5;
 
 /// How long the producer waits for the responses to its requests in flight.
-const PRODUCE_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const PRODUCE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A delivery timeout that faults often exceed, so that the producer must bump its epoch.
 const DELIVERY_SHORT: Duration = Duration::from_secs(3);
@@ -267,7 +267,10 @@ impl<'a> Producer<'a> {
 }
 
 /// Builds a batch. It is not compressed, because the durability check searches disks for values.
-fn encode(values: &[String], identity: (ProducerId, ProducerEpoch, i32)) -> Result<Bytes, Failure> {
+pub(super) fn encode(
+    values: &[String],
+    identity: (ProducerId, ProducerEpoch, i32),
+) -> Result<Bytes, Failure> {
     let (mut builder, timestamp) = (Builder::new(), SimClock::default().now());
     for value in values {
         builder.push(&NewRecord {

@@ -34,6 +34,15 @@ impl Plan {
         self.has_only_keys = true;
     }
 
+    /// Keeps the cluster, but runs only producers that are forgotten, and a few plain records. A clock
+    /// that jumps can evict a producer while it retries.
+    pub(crate) fn focus_on_forgotten_producers(&mut self) {
+        self.focus_on_queues();
+        (self.queues, self.tiering, self.records_per_second) = (false, false, 2);
+        self.faults.retain(|fault| fault.kind != Kind::ClockJump);
+        self.forgets_producers = true;
+    }
+
     /// Keeps the cluster and the faults, but runs only the combined workload and a few plain records.
     pub(crate) fn focus_on_combined(&mut self) {
         self.focus_on_queues();

@@ -116,6 +116,8 @@ pub(crate) struct Plan {
     pub(crate) keys: bool,
     /// Whether that topic is the main workload.
     pub(crate) has_only_keys: bool,
+    /// Whether there are Kafka producers that their partitions forget. They are the main workload.
+    pub(crate) forgets_producers: bool,
     /// Whether there is a queue whose topic has transactions, retention and other features too.
     pub(crate) combined: bool,
     /// Whether that queue is the main workload.
@@ -207,6 +209,7 @@ impl Plan {
             queues: Dice::new(seed, "queues").percent(40),
             keys: Dice::new(seed, "keys").percent(40),
             has_only_keys: false,
+            forgets_producers: false,
             combined: Dice::new(seed, "combined").percent(25),
             has_only_combined: false,
             racks: Dice::new(seed, "racks").percent(40),
