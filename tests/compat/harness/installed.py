@@ -38,6 +38,17 @@ class Installed:
     def sarama(self) -> Command:
         return [self._find("sarama/service", "Go")]
 
+    def kafka3_programs(self) -> Command:
+        return [self._find("kafka3-programs/service", "Go")]
+
+    def query_model(self) -> Path:
+        """Returns a folder with botocore's last model of SQS for the query protocol."""
+        return self._find("query-model", "pip")
+
+    def tofu(self) -> Path:
+        """Returns the environment with OpenTofu and its AWS provider."""
+        return self._find("tofu/env", "micromamba")
+
     def node(self) -> Command:
         return ["env", f"NODE_PATH={self._find('node/node_modules', 'Node.js and npm')}", "node"]
 

@@ -58,3 +58,20 @@ def test_records_offsets_configs_and_acls_move_without_consent(kafka, site, grou
     found = decisions(site, shop, [topic])
     assert found["write", "topic", topic]
     assert not found["delete", "topic", topic]
+
+
+def test_a_dry_run_names_what_will_behave_differently(kafka, site):
+    plain, busy = (kafka.rdkafka.create_topic() for _ in range(2))
+    config = {"unclean.leader.election.enable": "true", "max.message.bytes": "20000000"}
+    odd = kafka.rdkafka.create_topic(config={**config, "min.insync.replicas": "2"})
+    kafka.rdkafka.produce(plain, numbered(3))
+    kafka.transact(busy, "committed").commit_transaction(TIMEOUT_S)
+    mirror = site.add_source(kafka.file_for("admin"))
+    preview = mirror.run("create", "--topics", f"{plain}|{busy}|{odd}", "--dry-run")
+    notes = [note.split(":")[0] for note in preview["notes"] if note.startswith("in topic")]
+    assert notes == [
+        f"in topic {odd}, max.message.bytes=20000000 will not apply",
+        f"in topic {odd}, min.insync.replicas=2 will not apply",
+        f"in topic {busy}, producers use transactions",
+        f"in topic {odd}, unclean.leader.election.enable=true will not apply",
+    ]

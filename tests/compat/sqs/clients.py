@@ -70,7 +70,11 @@ class Queue:
     def poll(self, **parameters: object) -> list[Message]:
         """Makes one `ReceiveMessage` call."""
         everything = {"MessageSystemAttributeNames": ["All"], "MessageAttributeNames": ["All"]}
-        response = self.call("receive_message", **{**everything, **parameters})
+        parameters = {**everything, **parameters}
+        if self.sqs.meta.service_model.protocol == "query":
+            system = parameters.pop("MessageSystemAttributeNames")
+            parameters["AttributeNames"] = [*system, *parameters.get("AttributeNames", [])]
+        response = self.call("receive_message", **parameters)
         return response.get("Messages", [])
 
     def receive(self, count: int = 1, **parameters: object) -> list[Message]:

@@ -3,8 +3,10 @@
 from collections.abc import Iterator
 from typing import Any
 
+import boto3
 import pytest
 from harness.clusters import Tidelog
+from harness.installed import Installed
 
 from .clients import Queue, connect
 
@@ -18,8 +20,19 @@ def cluster(
         yield started
 
 
-@pytest.fixture(scope="package")
-def sqs(cluster: Tidelog) -> Any:
+@pytest.fixture(scope="module", params=["json", "query"])
+def protocol(request: pytest.FixtureRequest, installed: Installed) -> Iterator[str]:
+    """Makes new clients speak this protocol."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(boto3, "DEFAULT_SESSION", None)
+        if request.param == "query":
+            patch.setenv("AWS_DATA_PATH", str(installed.query_model()))
+        assert connect("127.0.0.1:1").meta.service_model.protocol == request.param
+        yield request.param
+
+
+@pytest.fixture(scope="module")
+def sqs(cluster: Tidelog, protocol: str) -> Any:
     return connect(cluster.listeners["sqs"][1])
 
 

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.tidelog_only
 INVALID = "InvalidParameterValue"
 UNSUPPORTED = "UnsupportedOperation"
 KEY_REUSE = "KmsDataKeyReusePeriodSeconds"
-DENY_ALL = '{"redrivePermission": "denyAll"}'
+BY_NO_QUEUE = '{"redrivePermission": "byQueue"}'
 
 
 def message(name: str = "a", **attribute: object) -> dict[str, object]:
@@ -104,10 +104,10 @@ def fifo(sqs: Any) -> Queue:
         ("set_queue_attributes", access("Permit"), "InvalidAttributeValue"),
         ("set_queue_attributes", access(*["Allow"] * 1_000), "InvalidAttributeValue"),
         ("set_queue_attributes", attribute("Policy", "false"), "InvalidAttributeValue"),
-        ("set_queue_attributes", attribute("RedriveAllowPolicy", DENY_ALL), UNSUPPORTED),
+        ("set_queue_attributes", attribute("RedriveAllowPolicy", BY_NO_QUEUE), "InvalidAttributeValue"),
         ("set_queue_attributes", attribute("KmsMasterKeyId", "false"), UNSUPPORTED),
         ("set_queue_attributes", attribute("SqsManagedSseEnabled", "no"), "InvalidAttributeValue"),
-        ("set_queue_attributes", attribute("RedriveAllowPolicy", "{}"), UNSUPPORTED),
+        ("set_queue_attributes", attribute("RedriveAllowPolicy", "{}"), "InvalidAttributeValue"),
         ("set_queue_attributes", attribute("KmsMasterKeyId", "key"), UNSUPPORTED),
         ("set_queue_attributes", attribute(KEY_REUSE, "59"), "InvalidAttributeValue"),
         ("set_queue_attributes", attribute("SqsManagedSseEnabled", "true"), UNSUPPORTED),
@@ -116,8 +116,10 @@ def fifo(sqs: Any) -> Queue:
     ],
 )
 def test_a_bad_call_changes_nothing(
-    queue: Queue, action: str, parameters: dict[str, object], error: str
+    queue: Queue, protocol: str, action: str, parameters: dict[str, object], error: str
 ) -> None:
+    if protocol == "query" and parameters.get("MessageBody") == "\ud800":
+        pytest.skip("a form cannot encode half of a surrogate pair")
     before = queue.attributes()
     with fails(error):
         queue.call(action, **parameters)
@@ -182,8 +184,11 @@ def test_a_fifo_batch_fails_whole_if_an_entry_lacks_an_id(fifo: Queue, missing: 
     assert fifo.counts() == (0, 0, 0)
 
 
-def test_unknown_members_are_ignored(cluster: Tidelog) -> None:
+def test_unknown_members_are_ignored(cluster: Tidelog, protocol: str) -> None:
     def extend(params: dict[str, Any], **_: object) -> None:
+        if protocol == "query":
+            params["body"] |= {"Future.1.Nested": "1", "Future.2": ""}
+            return
         body = json.loads(params["body"])
         entries = body.get("Entries", [])
         attributes = [it for entry in entries for it in entry["MessageAttributes"].values()]
@@ -198,7 +203,7 @@ def test_unknown_members_are_ignored(cluster: Tidelog) -> None:
     queue.delete(queue.receive()[0])
     assert queue.counts() == (0, 0, 0)
     assert sqs.list_queues(QueueNamePrefix=queue.name)["QueueUrls"] == [queue.url]
-    assert sqs.list_message_move_tasks(SourceArn=queue.arn)["Results"] == []
+    assert sqs.list_message_move_tasks(SourceArn=queue.arn).get("Results", []) == []
 
 
 def test_odd_urls_name_no_queue(sqs: Any) -> None:
@@ -208,14 +213,14 @@ def test_odd_urls_name_no_queue(sqs: Any) -> None:
 
 
 def test_malformed_requests_get_errors(cluster: Tidelog, sqs: Any) -> None:
-    def post(target: str | None, body: bytes) -> tuple[int, str]:
+    def post(target: str, body: bytes) -> tuple[int, str]:
         address = cluster.listeners["sqs"][1]
         with closing(HTTPConnection(address, timeout=TIMEOUT_S)) as connection:
-            connection.request("POST", "/", body, {"X-Amz-Target": target} if target else {})
+            connection.request("POST", "/", body, {"X-Amz-Target": target})
             response = connection.getresponse()
             return response.status, json.load(response)["__type"].partition("#")[2]
 
-    assert post(None, b"Action=ListQueues") == (400, UNSUPPORTED)
+    assert post("DynamoDB_20120810.ListTables", b"{}") == (400, UNSUPPORTED)
     assert post("AmazonSQS.Fly", b"{}") == (400, "InvalidAction")
     nested = b'{"MessageAttributes": {"a": {"StringListValues": ' + b"[" * 100_000
     for body in (b"", b"{", b"null", b"\xff", b'{"MessageBody": 1}', nested):

@@ -68,7 +68,7 @@ def test_a_message_keeps_its_body_attributes_and_digests(queue: Queue) -> None:
     assert queue.counts() == (0, 0, 0)
 
 
-def test_the_trace_header_becomes_an_attribute(cluster: Tidelog) -> None:
+def test_the_trace_header_becomes_an_attribute(cluster: Tidelog, protocol: str) -> None:
     def trace(request: Any, **_: object) -> None:
         request.headers["X-Amzn-Trace-Id"] = "Root=1-2-3;Sampled=1"
 

@@ -4,6 +4,7 @@ import json
 from typing import Any
 
 import pytest
+from harness.clusters import Tidelog
 from harness.processes import wait_until
 from harness.rdkafka import Rdkafka, unique
 from harness.records import numbered
@@ -126,7 +127,7 @@ def test_a_dead_letter_is_moved_back_to_its_queue(sqs: Any) -> None:
     assert dead.counts() == (0, 0, 0)
 
     source.call("set_queue_attributes", Attributes={"RedrivePolicy": ""})
-    assert dead.call("list_dead_letter_source_queues")["queueUrls"] == []
+    assert dead.call("list_dead_letter_source_queues").get("queueUrls", []) == []
 
 
 def test_a_fifo_group_continues_after_a_dead_letter(sqs: Any, fifo: Queue) -> None:
@@ -159,3 +160,25 @@ def test_a_move_task_can_be_throttled_and_cancelled(sqs: Any, queue: Queue) -> N
         sqs.cancel_message_move_task(TaskHandle=handle)
     sqs.start_message_move_task(**move)
     wait_until(lambda: (queue.counts(), target.counts()) == ((0, 0, 0), (59, 1, 0)), "the move")
+
+
+def test_a_dead_letter_queue_admits_only_the_sources_of_its_policy(
+    cluster: Tidelog, sqs: Any, queue: Queue
+) -> None:
+    allowed = {"redrivePermission": "byQueue", "sourceQueueArns": [queue.arn]}
+    dead = Queue(sqs, RedriveAllowPolicy=json.dumps(allowed))
+    # Terraform compares the ARN with the one that it has set.
+    policy = dead.as_target(3).replace("us-east-1:000000000000", "eu-west-1:123456789012")
+    queue.call("set_queue_attributes", Attributes={"RedrivePolicy": policy})
+    assert json.loads(queue.attributes()["RedrivePolicy"]) == json.loads(policy)
+    with fails("InvalidParameterValue", "RedriveAllowPolicy"):
+        Queue(sqs, RedrivePolicy=policy)
+    other = Queue(sqs)
+    change = ["queue", "config", other.name, "--set", f"dead_letter_queue={dead.name}"]
+    assert "RedriveAllowPolicy" in cluster.cli.error(*change)
+
+    denied = json.dumps({"redrivePermission": "denyAll"})
+    dead.call("set_queue_attributes", Attributes={"RedriveAllowPolicy": denied})
+    queue.call("set_queue_attributes", Attributes={"RedrivePolicy": dead.as_target(4)})
+    with fails("InvalidParameterValue", "RedriveAllowPolicy"):
+        other.call("set_queue_attributes", Attributes={"RedrivePolicy": policy})

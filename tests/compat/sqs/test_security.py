@@ -50,7 +50,7 @@ def secured(
 
 
 @pytest.fixture(scope="module")
-def sqs(secured: SecuredTidelog) -> Any:
+def sqs(secured: SecuredTidelog, protocol: str) -> Any:
     return connect(secured.address("sqs"), secured.admin)
 
 
@@ -115,8 +115,8 @@ def test_a_deleted_user_loses_its_open_connection(secured: SecuredTidelog) -> No
         client.list_queues()
 
 
-def test_tls_is_required_and_verified(secured: SecuredTidelog) -> None:
-    with fails("400", "requires TLS"):
+def test_tls_is_required_and_verified(secured: SecuredTidelog, protocol: str) -> None:
+    with fails("InvalidSecurity", "requires TLS"):
         connect(secured.address("sqs")).list_queues()
     distrustful = replace(secured.client, ca=secured.certificates.other_root)
     with pytest.raises(SSLError):
