@@ -365,10 +365,11 @@ fn answers(stage: &Stage, of_views: bool) -> String {
     QUESTIONS.iter().chain(of_views.then_some(&OF_VIEWS)).map(answer).collect()
 }
 
-/// Removes configs with default values from the output, because newer versions may add some.
+/// Removes configs with default values from the output, because newer versions may add some. They may also
+/// give a config an effect.
 fn on_disk(answers: &str) -> String {
     let said = answers.lines().filter(|line| !line.split('\t').any(|field| field == "default"));
-    said.map(|line| format!("{line}\n")).collect()
+    said.map(|line| format!("{}\n", line.replace("\tno effect", "\t-"))).collect()
 }
 
 fn ask(stage: &Stage, question: &[&str], input: &[u8]) -> Ended {

@@ -12438,7 +12438,7 @@ pub struct CreateMirrorResponse {
     /// The users that those ACLs name, and that this cluster will lack.
     #[prost(string, repeated, tag = "7")]
     pub users_to_create: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What is not copied, and why.
+    /// What is not copied, and why. A dry run against Kafka also lists what will behave differently.
     #[prost(string, repeated, tag = "8")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

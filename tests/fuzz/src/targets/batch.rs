@@ -61,7 +61,9 @@ fn run(input: &[u8]) -> String {
             assert_eq!(count, info.count as usize);
         }
     }
-    if let Ok(valid) = batch::validate(bytes.clone(), &Rules::new(1024 * 1024, INFLATE_BYTES_MAX)) {
+    let mut rules = Rules::new(1024 * 1024, INFLATE_BYTES_MAX);
+    rules.codec = [None, Some(Codec::None), Some(Codec::Snappy)][bytes.len() % 3];
+    if let Ok(valid) = batch::validate(bytes.clone(), &rules) {
         assert!(batch::verify_crc(valid.as_bytes()).is_ok(), "a valid batch has a valid checksum");
         let records = valid.records(INFLATE_BYTES_MAX).expect("a valid batch decompresses");
         let times: Vec<_> =

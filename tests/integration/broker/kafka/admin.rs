@@ -174,7 +174,7 @@ async fn each_new_topic_gets_its_own_result() {
     let checked = kafka.call(1, request).await.topics.remove(0);
     assert_eq!((checked.num_partitions, checked.replication_factor), (2, 1), "{checked:?}");
     let preallocate = checked.configs.iter().flatten().find(|it| it.name == "preallocate");
-    assert_eq!(preallocate.unwrap().value.as_deref(), Some("true"));
+    assert_eq!(preallocate.unwrap().value.as_deref(), Some("TRUE"), "Kafka echoes the text");
 
     let (topics, codes): (Vec<_>, Vec<_>) = [
         (topic("orders", &[]), code::NONE),
@@ -246,7 +246,7 @@ async fn configs_are_changed_incrementally_or_replaced() {
     let kafka = Kafka::start(1).await;
     assert_eq!(kafka.create(vec![topic("orders", &[("flush.ms", "5")])]).await, [0]);
     for (edit, code, policy) in [
-        ((APPEND, POLICY, "compact"), code::NONE, "compact,delete"),
+        ((APPEND, POLICY, "compact"), code::NONE, "delete,compact"),
         ((SUBTRACT, POLICY, "delete"), code::NONE, "compact"),
         ((DELETE, "of.a.newer.kafka", ""), code::NONE, "compact"),
         ((SET, "of.a.newer.kafka", "1"), code::INVALID_CONFIG, "compact"),
@@ -360,8 +360,9 @@ async fn any_broker_elects_the_preferred_leader_and_describes_the_quorum() {
 #[tokio::test(flavor = "multi_thread")]
 async fn alter_configs_resets_only_the_omitted_configs_that_guard_nothing() {
     // A new config with an effect must stay, unless it is added here.
-    const RESET: [&str; 11] = [
+    const RESET: [&str; 12] = [
         "cleanup.policy",
+        "compression.type",
         "delete.retention.ms",
         "max.compaction.lag.ms",
         "max.message.bytes",

@@ -173,6 +173,8 @@ pub(super) fn unknown_metrics(page: &Page, metrics: Option<&BTreeSet<String>>) -
     let named = tokens(&page.text, "tidelog_").into_iter();
     // Metric names have no digits: `tidelog_broker1_1` is a container name.
     let named = named.filter(|(_, name)| !name.contains(|c: char| c.is_ascii_digit()));
+    // This one is a server property of AMQP.
+    let named = named.filter(|(_, name)| *name != "tidelog_version");
     let errors = named.filter(|(_, name)| !is_crate_name(name) && !known(name));
     errors.map(|(line, name)| page.at(line, &format!("metric {name}"))).collect()
 }

@@ -23,6 +23,7 @@ const ROUND_TRIP_BYTES_MAX: usize = 10_000;
 
 /// Decodes a frame without its size prefix, and checks that the request survives a round trip.
 pub(crate) fn run(input: &[u8]) -> String {
+    drop(tidelog_kafka::client_id(Bytes::copy_from_slice(input)));
     let decoded = match decode_any_request(Bytes::copy_from_slice(input)) {
         Ok(decoded) => decoded,
         Err(err) => return err.to_string(),
