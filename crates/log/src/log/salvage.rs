@@ -114,6 +114,8 @@ impl Log {
                 Ok(opened) => return Ok(Salvaged::Prefix(opened.log)),
                 Err(OpenError::Corrupt { path, position, .. }) => (path, position),
                 Err(OpenError::Missing { .. }) if has_vote_record(env, group) => {
+                    // A log that was only behind has lost everything since, and cannot catch up.
+                    mark_damaged()?;
                     return Ok(Salvaged::Nothing);
                 }
                 Err(err) => return Err(err),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tidelog_log::disk::Disk;
 use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
 use tidelog_log::{Log, OpenError, Salvaged};
 use tidelog_types::{Durability, LogIndex, Offset, PartitionId, RaftGroupId};
@@ -196,4 +197,21 @@ fn a_log_that_is_behind_and_damaged_is_damaged() {
     Log::salvage(&node.env, group(), &node.config).unwrap();
     assert!(!Log::is_behind(&node.env, group()).unwrap());
     assert!(matches!(node.try_open(), Err(OpenError::Unfinished { .. })));
+}
+
+#[test]
+fn a_log_that_is_behind_and_has_lost_its_files_is_damaged() {
+    let disk = SimDisk::new();
+    let node = Node::start(&disk).segment_bytes(1 << 20);
+    let (log, completions) = (with_deferred_sync(&node), Completions::default());
+    append(&log, 8, &completions);
+    node.env.votes.tick();
+    node.env.votes.tick();
+    disk.crash(CrashPlan::LoseAll);
+    let node = Node::start(&disk);
+    Log::mark_behind(&node.env, group()).unwrap();
+    disk.remove_file(&path(0, "log")).unwrap();
+    let salvaged = Log::salvage(&node.env, group(), &node.config).unwrap();
+    assert!(matches!(salvaged, Salvaged::Nothing));
+    assert!(!Log::is_behind(&node.env, group()).unwrap());
 }
