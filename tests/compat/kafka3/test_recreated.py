@@ -10,6 +10,7 @@ import pytest
 from harness.processes import TIMEOUT_S, Process
 from harness.rdkafka import result
 from harness.transactions import read_all
+from mirror.sites import Site
 
 # Enough for several batches in flight.
 BURST = [str(number) for number in range(300)]
@@ -78,3 +79,20 @@ def test_kafkajs(installed, rdkafka, topic, tmp_path):
             producer.send(text)
             producer.wait_for_line(f"{text} at {offset}")
     assert values(rdkafka, topic) == BURST[:3]
+
+
+@pytest.mark.tidelog_only
+@pytest.mark.parametrize("reconnects", [False, True])
+def test_concurrent_kafkajs_sends_to_two_topics(pytestconfig, installed, tmp_path, reconnects):
+    """With one broker, both topics share each request."""
+    script = Path(__file__).with_name("concurrent.js")
+    with Site(tmp_path, pytestconfig.getoption("binary"), size=1) as site:
+        topics = [site.rdkafka.create_topic() for _ in range(2)]
+        with Process([*installed.node(), script, site.bootstrap, *topics], tmp_path / "js") as producer:
+            for line in ["before", *["reconnect"] * reconnects, "a b c"]:
+                if line == "a b c":
+                    recreate(site.rdkafka, topics[0])
+                producer.send(line)
+                producer.wait_for_line(f"done: {line}")
+        found = [sorted(values(site.rdkafka, topic)) for topic in topics]
+    assert found == [["a", "b", "c"], ["a", "b", "before", "c"]]

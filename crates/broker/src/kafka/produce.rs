@@ -1,6 +1,7 @@
 //! `Produce` and `InitProducerId`. Every write waits for a quorum, whether it asks for `acks=1` or
 //! `acks=all`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,12 +10,13 @@ use tidelog_core::{
     Ack, AppendError, Appender, Error, FirstSequence, InTransaction, RecordError, Session, limits,
 };
 use tidelog_kafka::messages::produce::{
-    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceData, TopicProduceResponse,
+    BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, TopicProduceData,
+    TopicProduceResponse,
 };
 use tidelog_kafka::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
 };
-use tidelog_kafka::{ApiKey, Uuid, code, encode_response};
+use tidelog_kafka::{ApiKey, Records, Uuid, code, encode_response};
 use tidelog_proto::v1::InitProducerRequest;
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::Info;
@@ -80,8 +82,12 @@ impl Producer {
         // Some clients send an empty transactional id instead of none.
         let transactional_id = request.transactional_id.as_deref().filter(|id| !id.is_empty());
         let transaction = transactional_id.map(|id| InTransaction::new(id, enlistment));
-        for data in request.topic_data {
-            topics.push(self.queue(&cx, data, transaction, frame_bytes, &quota, deadline).await);
+        let unknown = self.unknown_producers(&cx, &request.topic_data).await;
+        for (position, data) in request.topic_data.into_iter().enumerate() {
+            topics.push(match unknown.is_empty() {
+                true => self.queue(&cx, data, transaction, frame_bytes, &quota, deadline).await,
+                false => refuse(data, |index| unknown.contains(&(position, index))),
+            });
         }
         let results = self.resends.admitted();
         async move {
@@ -97,6 +103,37 @@ impl Producer {
             failure.map_or_else(|| Ok(Response::default()), |message| Err(Closed::Failed(message)))
         }
         .boxed()
+    }
+
+    /// The batches that would be refused while the rest of their request is written, by the position
+    /// of their topic and by their partition.
+    async fn unknown_producers(
+        &self,
+        cx: &Context,
+        topics: &[TopicProduceData],
+    ) -> BTreeSet<(usize, i32)> {
+        let mut unknown = BTreeSet::new();
+        let batches: usize = topics.iter().map(|data| data.partition_data.len()).sum();
+        if batches < 2 || !self.resends.is_idle() {
+            return unknown;
+        }
+        for (position, data) in topics.iter().enumerate() {
+            for PartitionProduceData { index, records } in &data.partition_data {
+                let Some(info) = &producer_info(records) else { continue };
+                let batch =
+                    Sequenced { topic: (&data.name, data.topic_id), partition: *index, info };
+                if self.resends.is_at_risk(batch)
+                    && let topic =
+                        Topic::resolve(&cx.session, cx.version, &data.name, data.topic_id)
+                    && let Ok(at) = topic.partition(*index)
+                    && self.appender.is_unknown(at, info.producer_id).await
+                {
+                    unknown.insert((position, *index));
+                }
+            }
+        }
+        // A refusal that the connection forgets would be repeated forever.
+        if self.resends.has_room_for(unknown.len()) { unknown } else { BTreeSet::new() }
     }
 
     async fn queue(
@@ -129,6 +166,28 @@ impl Producer {
         }
         QueuedTopic { name: data.name, id: data.topic_id, batches }
     }
+}
+
+/// The header of an idempotent batch.
+fn producer_info(records: &Records) -> Option<Info> {
+    Info::read(records.0.first()?).ok().filter(Info::has_producer)
+}
+
+/// Refuses a topic's batches, because a partition of their request does not know the producer.
+fn refuse(data: TopicProduceData, is_unknown: impl Fn(i32) -> bool) -> QueuedTopic {
+    let refused = |PartitionProduceData { index, records }| {
+        // The client gets `NOT_ENOUGH_REPLICAS` for both. Only the first lets a resent batch start.
+        let code = if is_unknown(index) {
+            ErrorCode::UnknownProducerId
+        } else {
+            ErrorCode::CoordinatorNotAvailable
+        };
+        let message = "another partition does not know this producer yet: send the request again";
+        let ack = ready(Err(Error::new(code, message).into())).boxed();
+        QueuedBatch { index, info: producer_info(&records), ack }
+    };
+    let batches = data.partition_data.into_iter().map(refused).collect();
+    QueuedTopic { name: data.name, id: data.topic_id, batches }
 }
 
 /// Copies a batch out of its request frame, unless the batch makes up nearly the whole frame. The

@@ -4,7 +4,8 @@
 //! Kafka then accepts any sequence. But the batch may have overtaken an earlier one that failed, and
 //! that one would be lost or reordered (KAFKA-15591).
 //!
-//! The broker therefore refuses such a batch once, with an error that every client retries. A client
+//! A batch has overtaken nothing if its connection has seen the previous one written. The broker
+//! refuses any other batch once, with an error that every client retries. A client
 //! always resends from its oldest batch without an ack. So a batch whose sequence is not above the
 //! previous one of its connection has overtaken nothing, and the partition may start from it.
 //!
@@ -13,8 +14,13 @@
 //! response   NOT_LEADER refused   refused   written   written   written
 //!                                           └ not above 7
 //! ```
+//!
+//! After any error, KafkaJS reuses the sequences of the whole request for other records, which the
+//! partitions that wrote them take for duplicates. So the broker refuses a request as a whole, unless
+//! the client pipelines its requests, which KafkaJS never does.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use tidelog_core::FirstSequence;
 use tidelog_kafka::Uuid;
@@ -24,6 +30,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// The most refused streams that a connection remembers. It refuses further ones again.
 const STREAMS_MAX: usize = 1024;
+
+/// The most written streams that a connection remembers. It then starts again.
+const WRITTEN_MAX: usize = 4 * STREAMS_MAX;
 
 /// How many batches a full connection refuses before it forgets its streams. Their partitions may
 /// have moved to another broker, so that their producers never resend here.
@@ -53,6 +62,8 @@ struct State {
     /// The sequence of the last answered batch of each stream whose partition does not know it.
     refused: BTreeMap<Stream, i32>,
     overflows: usize,
+    /// The sequence after the last written batch, by the hash of its stream.
+    written: BTreeMap<u64, i32>,
     /// The number of requests whose batches all have their results.
     answered: u64,
 }
@@ -76,7 +87,9 @@ impl Resends {
         batch: Sequenced<'_>,
         deadline: Instant,
     ) -> FirstSequence {
-        if self.state.borrow().refused.is_empty() {
+        if self.state.borrow().continues(batch) {
+            return FirstSequence::Any;
+        } else if self.state.borrow().refused.is_empty() {
             return FirstSequence::Zero;
         }
         let stream = batch.stream();
@@ -90,11 +103,25 @@ impl Resends {
             return FirstSequence::Zero;
         }
         let is_resent = self.state.send_if_modified(|state| {
-            let previous = state.refused.get(&stream);
-            previous.is_some_and(|previous| !follows(batch.info.base_sequence, *previous))
-                && state.refused.remove(&stream).is_some()
+            state.is_resent(batch) && state.refused.remove(&stream).is_some()
         });
         if is_resent { FirstSequence::Any } else { FirstSequence::Zero }
+    }
+
+    /// Whether the client waits for each response, as far as the connection can tell.
+    pub(super) fn is_idle(&self) -> bool {
+        self.state.borrow().answered == self.admitted
+    }
+
+    /// Whether a partition that does not know the producer would refuse `batch`.
+    pub(super) fn is_at_risk(&self, batch: Sequenced<'_>) -> bool {
+        let state = self.state.borrow();
+        batch.info.base_sequence != 0 && !state.continues(batch) && !state.is_resent(batch)
+    }
+
+    /// Whether the connection can remember that many more refusals.
+    pub(super) fn has_room_for(&self, streams: usize) -> bool {
+        self.state.borrow().refused.len() + streams <= STREAMS_MAX
     }
 
     /// Ends the admission of a request.
@@ -106,9 +133,11 @@ impl Resends {
 
 impl Results {
     pub(super) fn record(&self, batch: Sequenced<'_>, outcome: Outcome) {
-        if outcome == Outcome::UnknownProducer || !self.0.borrow().refused.is_empty() {
-            self.0.send_modify(|state| state.record(batch, outcome));
-        }
+        // The connection waits only for whole requests.
+        self.0.send_if_modified(|state| {
+            state.record(batch, outcome);
+            false
+        });
     }
 }
 
@@ -124,7 +153,26 @@ impl Drop for Results {
 }
 
 impl State {
+    fn continues(&self, batch: Sequenced<'_>) -> bool {
+        self.written.get(&batch.hash()) == Some(&batch.info.base_sequence)
+    }
+
+    fn is_resent(&self, batch: Sequenced<'_>) -> bool {
+        let previous = self.refused.get(&batch.stream());
+        previous.is_some_and(|previous| !follows(batch.info.base_sequence, *previous))
+    }
+
     fn record(&mut self, batch: Sequenced<'_>, outcome: Outcome) {
+        if outcome == Outcome::Written {
+            if self.written.len() >= WRITTEN_MAX {
+                self.written.clear();
+            }
+            let next = batch.info.base_sequence.wrapping_add_unsigned(batch.info.count) & i32::MAX;
+            self.written.insert(batch.hash(), next);
+        }
+        if self.refused.is_empty() && outcome != Outcome::UnknownProducer {
+            return;
+        }
         let stream = batch.stream();
         let sequence = batch.info.base_sequence;
         let is_full = self.refused.len() >= STREAMS_MAX;
@@ -146,6 +194,12 @@ impl State {
 }
 
 impl Sequenced<'_> {
+    fn hash(&self) -> u64 {
+        let Self { topic: (name, id), partition, info } = *self;
+        let stream = (name, id.0, partition, info.producer_id.0, info.producer_epoch.0);
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(stream)
+    }
+
     fn stream(&self) -> Stream {
         let Self { topic: (name, id), partition, info } = *self;
         (format!("{name:.255}"), id, partition, info.producer_id.0, info.producer_epoch.0)
@@ -202,6 +256,19 @@ mod tests {
         ] {
             assert_eq!(may_start(&resends, 0, sequence).await, expected, "{sequence}");
             resends.admitted().record(batch(0, &info(sequence)), outcome);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_batch_after_a_written_one_may_start_at_once() {
+        let mut resends = Resends::default();
+        resends.admitted().record(batch(0, &info(i32::MAX)), Outcome::Written);
+        resends.admitted().record(batch(1, &info(5)), Outcome::Written);
+        for (partition, sequence, expected) in
+            [(0, 0, true), (1, 6, true), (1, 7, false), (2, 6, false)]
+        {
+            assert_eq!(may_start(&resends, partition, sequence).await, expected);
+            assert_eq!(resends.is_at_risk(batch(partition, &info(sequence))), !expected);
         }
     }
 

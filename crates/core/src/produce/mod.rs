@@ -151,6 +151,23 @@ impl Appender {
         }
     }
 
+    /// Whether this broker leads the partition, and does not know the producer there.
+    #[doc(hidden)]
+    pub async fn is_unknown(
+        &self,
+        at: PartitionRef<'_>,
+        producer: tidelog_types::ProducerId,
+    ) -> bool {
+        let led = || {
+            self.session.is_allowed(Operation::Write, Resource::Topic(at.topic)).then_some(())?;
+            let cluster = self.session.core.cluster().ok()?;
+            let group = cluster.find(at.topic, at.partition, at.topic_id).ok()?;
+            crate::partition::led_partition(&cluster, group).ok()
+        };
+        let Some(partition) = led() else { return false };
+        partition.knows(producer).boxed().await == Some(false)
+    }
+
     fn admit(
         &mut self,
         at: PartitionRef<'_>,

@@ -28,6 +28,16 @@ impl Partition {
         Arc::clone(&self.transactions.borrow())
     }
 
+    /// Whether the applied state tracks this producer. `None` if the replica has stopped.
+    #[doc(hidden)]
+    pub async fn knows(&self, producer: tidelog_types::ProducerId) -> Option<bool> {
+        let is_known = self.replica.raft.with_state_machine(move |applier| {
+            let state = applier.machine.partition().expect("a partition has a partition machine");
+            Box::pin(std::future::ready(state.knows(producer)))
+        });
+        is_known.await.ok()
+    }
+
     /// The offset at which read-committed consumers stop, given the earlier `watermarks`.
     #[must_use]
     pub fn last_stable_offset(&self, watermarks: &Watermarks) -> Offset {

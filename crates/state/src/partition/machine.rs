@@ -270,6 +270,13 @@ impl Machine {
         self.producers.len()
     }
 
+    /// Whether the partition tracks this producer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn knows(&self, producer: tidelog_types::ProducerId) -> bool {
+        self.producers.find(producer).is_some()
+    }
+
     /// Encodes a snapshot. Equal state machines produce identical bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
