@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::{join, try_join_all};
 use tidelog_client::admin::NewTopic;
 use tidelog_client::{Position, Until};
-use tidelog_kafka::{ApiKey, code};
+use tidelog_kafka::{ApiKey, Uuid, code};
 use tidelog_state::partition::{PRODUCER_KEPT_MS_MIN, PRODUCERS_MAX};
-use tidelog_types::{ProducerEpoch, ProducerId};
+use tidelog_types::{ProducerEpoch, ProducerId, TopicId};
 use tokio::time::sleep;
 
 use super::client::Client;
@@ -131,6 +131,21 @@ impl Stage {
         Ok(())
     }
 
+    /// Whether the topic with this id still exists. A broker that is cut off describes a deleted one.
+    async fn takes_writes(&self, id: TopicId) -> Result<bool, Failure> {
+        let client = Client::new(self, FILLER).with_topic(RECREATED);
+        let client = client.with_newest(ApiKey::Produce).with_newest(ApiKey::Metadata);
+        let Some(address) = client.by_leader(&[0]).await.into_keys().next() else {
+            return Ok(false);
+        };
+        let batch = encode(&[FILLER.to_owned()], (ProducerId(-1), ProducerEpoch(-1), -1))?;
+        let response =
+            client.call(&address, &request(Uuid(id.0), vec![batch]), PRODUCE_TIMEOUT).await;
+        let mut results =
+            response.iter().flat_map(|it| &it.responses).flat_map(|it| &it.partition_responses);
+        Ok(results.any(|result| result.error_code == code::NONE))
+    }
+
     async fn check_recreated(
         &self,
         operator: &tidelog_client::Client,
@@ -147,7 +162,7 @@ impl Stage {
                 String::from_utf8(record.value.unwrap_or_default().into())?,
             );
         }
-        if operator.admin().describe_topic(&name).await?.id != id {
+        if operator.admin().describe_topic(&name).await?.id != id || !self.takes_writes(id).await? {
             return Err("a broker has described an earlier topic".into());
         }
         let acks = |producer: &Producer| {
