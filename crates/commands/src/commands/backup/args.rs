@@ -84,7 +84,7 @@ pub(crate) struct CopyArgs {
     /// Hash that places the keys [default: the one that has placed them in the source]
     #[arg(long, value_name = "HASH")]
     pub(super) partitioner: Option<Partitioner>,
-    /// Compression codec for the new batches [default: that of the source's batches]
+    /// Compression codec for the new batches, unless the topic has a compression.type [default: that of each record]
     #[arg(short = 'z', long, value_name = "CODEC")]
     pub(super) compression: Option<Codec>,
     /// Copy even if a group or a queue has unread records, or a group is running. Groups with unread

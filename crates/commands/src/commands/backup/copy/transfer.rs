@@ -33,8 +33,7 @@ pub(super) struct Transfer<'a> {
     pub(super) target: &'a TopicName,
     /// The target's number of partitions.
     pub(super) partitions: u32,
-    /// Without one, the records are written uncompressed up to the source's first compressed batch,
-    /// and with that batch's codec from then on. The source's consumers may know no other codec.
+    /// Without one, each record keeps its codec. The source's consumers may know no other.
     pub(super) compression: Option<Compression>,
 }
 
@@ -55,19 +54,26 @@ impl Transfer<'_> {
                 self.scan("checking", starts, place, async |record, _| Ok(is_held(record))).await?;
             self.compare(&expected, &held).await?;
         }
-        let mut compression = self.compression;
-        let mut producer = self.producer(compression.unwrap_or(Compression::None)).await?;
+        // The last producer is the one in use.
+        let mut producers = Vec::<(Compression, Producer)>::new();
         let mut in_flight = VecDeque::new();
         let write = async |record: &Consumed, stored_with: Compression| {
-            if compression.is_none() && stored_with != Compression::None {
+            if is_held(record) {
+                return Ok(true);
+            }
+            let codec = self.compression.unwrap_or(stored_with);
+            if producers.last().is_none_or(|(last, _)| *last != codec) {
                 // Only one producer may have records in flight, or they could change places.
                 self.settle(&mut in_flight, 0).await?;
-                producer = self.producer(*compression.insert(stored_with)).await?;
+                let known = producers.extract_if(.., |(other, _)| *other == codec).next();
+                producers.push(match known {
+                    Some(known) => known,
+                    None => (codec, self.producer(codec).await?),
+                });
             }
-            if !is_held(record) {
-                in_flight.push_back((record.offset, self.send(&producer, record).await?));
-                self.settle(&mut in_flight, IN_FLIGHT_MAX).await?;
-            }
+            let (_, producer) = producers.last().expect("it was just chosen");
+            in_flight.push_back((record.offset, self.send(producer, record).await?));
+            self.settle(&mut in_flight, IN_FLIGHT_MAX).await?;
             Ok(true)
         };
         let expected = self.scan("copying", starts, place, write).await?;
