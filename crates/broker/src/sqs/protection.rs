@@ -74,8 +74,13 @@ pub(super) fn refuse_key() -> Failure {
 }
 
 fn parse(name: &str, text: &str) -> Result<Value, Failure> {
-    let parsed = (text.len() <= POLICY_BYTES_MAX).then(|| serde_json::from_str(text).ok());
-    parsed.flatten().filter(Value::is_object).ok_or_else(|| malformed(name, "at most 20 KiB"))
+    if text.len() > POLICY_BYTES_MAX {
+        return Err(malformed(name, "at most 20 KiB"));
+    }
+    let parsed = serde_json::from_str(text).ok().filter(Value::is_object);
+    parsed.ok_or_else(|| {
+        Failure::new("InvalidAttributeValue", format!("{name} is not a JSON object"))
+    })
 }
 
 fn malformed(name: &str, needs: &str) -> Failure {
