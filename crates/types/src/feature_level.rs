@@ -84,6 +84,9 @@ impl FeatureLevel {
     pub const BALANCER: Self = Self(26);
     /// Leaders apply `compression.type`, and the metadata keeps a config as Kafka's tools set it.
     pub const KAFKA_CONFIGS: Self = Self(26);
+    /// The metadata keeps the reports of restores and promotions. Accepted damage becomes a gap, and
+    /// a mirror continues the copies that match its source.
+    pub const REPORTS: Self = Self(26);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -242,7 +245,7 @@ pub const FEATURES: [Feature; 26] = [
     Feature {
         level: FeatureLevel::BALANCER,
         name: "balancer",
-        allows: "cluster settings, a controller that balances and heals the cluster, and the topic configs partition.max.bytes and compression.type",
+        allows: "cluster settings, a controller that balances and heals the cluster, the topic configs partition.max.bytes and compression.type, stored reports of restores and promotions, gaps for accepted damage, and mirrors that exclude topics and continue existing copies",
     },
 ];
 

@@ -107,7 +107,7 @@ kinds! {
          Reset("inherited values become the topic's own"), Reset("inherited values become the topic's own"), Reset("inherited values become the topic's own")];
     WriteModes "write-modes" "Whether a topic is read-only"
         [ALL, ALL, Reset("the topic is writable"), Reset("the copy is writable"), NONE,
-         Reset("the topic is writable"), Reset("the topic is writable"), Reset("the topic is a copy")];
+         Carried("of a Tidelog source"), LATE, Carried("with the next promotion")];
     DeletedTopics "deleted-topics" "Deleted topics that can be restored"
         [ALL, STAYS, NONE, STAYS, NONE,
          OWN, OWN, OWN];

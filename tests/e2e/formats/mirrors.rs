@@ -15,6 +15,9 @@ pub(super) const IN_SNAPSHOT: &str = "mirror-in-snapshot";
 /// The mirror that is written after them.
 pub(super) const IN_LOG: &str = "mirror-in-log";
 
+/// The pattern of the topics that the mirrors leave out.
+const EXCLUDED: &str = "scratch";
+
 /// The cluster that is mirrored while a sample is written.
 pub(super) struct Source(Stage);
 
@@ -39,7 +42,7 @@ pub(super) async fn write(stage: &Stage, Source(source): &Source, name: &str) {
     let configs = "-c retention.ms=-1 -c segment.bytes=4096";
     out(source, &format!("topic create {name} {name}.copy {name}.own {configs}"), "");
     out(stage, &format!("topic create {name}.own"), "");
-    out(stage, &format!("mirror create {name} --topics {name}.*"), "");
+    out(stage, &format!("mirror create {name} --topics {name}.* --exclude {EXCLUDED}"), "");
     let mirror = stage.client().await.mirror(name);
     let await_log = async |start, end| {
         until("the copy follows", async || {
@@ -59,6 +62,15 @@ pub(super) async fn write(stage: &Stage, Source(source): &Source, name: &str) {
     out(stage, &format!("mirror pause {name}"), "");
     out(stage, &format!("topic config {name} --set leader.racks=a,b"), "");
     out(stage, &format!("topic mode {name} --read-only --yes"), "");
+}
+
+/// Checks what [`write`] has stored since feature level 26.
+pub(super) fn check_reports(stage: &Stage) {
+    for name in [IN_SNAPSHOT, IN_LOG] {
+        let status = out(stage, &format!("mirror status {name}"), "");
+        assert!(status.contains(&format!("(except {EXCLUDED})")), "{status}");
+        assert!(status.contains("complete to 20"), "{status}");
+    }
 }
 
 /// Checks what [`write`] has stored under both names. `expected` lists the topics of the sample.

@@ -5,7 +5,7 @@
 //! data has transactions, from folder 9 on, queues, from folder 12 on, priorities, from folder 13
 //! on, mirrors, and from folder 14 on, tiered topics with their `bucket`. Folder 15 adds a merged
 //! segment, folder 16 the users of routes, folder 17 claims and recovery points, folder 18 the
-//! ledgers of mirrors, and folder 19 a metadata snapshot in the tagged layout.
+//! ledgers of mirrors, and folder 19 a metadata snapshot in the tagged layout, with reports.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test
 //! --workspace --test e2e formats` adds a new directory. Never modify a released one.
@@ -105,6 +105,9 @@ async fn data_of_every_format_is_read() {
 
         if expected.contains(mirrors::IN_LOG) {
             mirrors::check(&stage, &expected);
+        }
+        if folder.file_name().unwrap().to_str().unwrap().parse::<u32>().unwrap() >= 19 {
+            mirrors::check_reports(&stage);
         }
 
         if expected.contains(tiering::IN_LOG) {

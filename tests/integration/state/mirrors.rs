@@ -1,13 +1,13 @@
 //! Mirrors and write modes in the metadata.
 
 use tidelog_state::metadata::{
-    Command, Ledger, Machine, MirrorChange, MirrorSettings, SchemaChange, Section, SecurityChange,
-    StoredSchema,
+    ClusterId, Command, Ledger, Machine, MirrorChange, MirrorSettings, MoveReport, SchemaChange,
+    Section, SecurityChange, StoredSchema,
 };
 use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::QueueId;
 use tidelog_types::schema::{SchemaFormat, SchemaId};
-use tidelog_types::{ErrorCode, FeatureLevel};
+use tidelog_types::{ErrorCode, FeatureLevel, Timestamp};
 
 use crate::bytes::survives_corruption;
 use crate::events::{Cluster, TOPIC};
@@ -196,4 +196,69 @@ fn ledgers_need_their_feature_level_and_keep_their_bytes() {
     assert_eq!(Machine::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
     survives_corruption(&cluster.0.encode(), Machine::decode);
     survives_corruption(&cluster.0.ledger("old").encode(), Ledger::decode);
+}
+
+#[test]
+fn clusters_that_mirror_each_other_take_different_schema_ids() {
+    // The own id is 1.
+    for (peer, expected) in [(0, [100_008, 100_010]), (2, [100_009, 100_011])] {
+        let mut cluster = Cluster::at(FeatureLevel::REPORTS);
+        let mut settings = MirrorSettings::default();
+        settings.copies_schemas = true;
+        settings.source_cluster = ClusterId(peer).to_string();
+        cluster.apply(&command(MirrorChange::Put(settings))).unwrap();
+        cluster.apply(&command(MirrorChange::ReserveSchemaIds(7))).unwrap();
+        let ids = [1, 2].map(|guid| {
+            let schema =
+                StoredSchema::new(guid, SchemaFormat::default(), "\"int\"".into(), Vec::new());
+            let subject = format!("own{guid}");
+            let change =
+                SchemaChange::Register { subject, revision: 0, schema, id: None, version: None };
+            cluster.apply(&Command::ChangeSchemas { change }).unwrap();
+            cluster.0.schemas().id_of(guid).unwrap().0
+        });
+        assert_eq!(ids, expected);
+    }
+}
+
+#[test]
+fn reports_seeds_and_exclusions_need_their_level_and_keep_their_bytes() {
+    let mut settings = MirrorSettings::default();
+    settings.excluded_topics = "scratch".into();
+    let mut report = MoveReport::default();
+    report.source = "old".into();
+    report.complete_to = Some(Timestamp(5));
+    report.groups_ahead.insert("billing".into());
+    let id = TOPIC.to_string();
+    let commands = [
+        command(MirrorChange::Put(settings)),
+        record(Section::ReadOnly, &id),
+        record(Section::Seeds, &id),
+        command(MirrorChange::Release(vec![TOPIC])),
+        Command::FreezeForPromotion { topics: vec![TOPIC], cluster: "west".into() },
+        Command::ReportMove { report: Box::new(report) },
+    ];
+    let [mut older, mut cluster] =
+        [FeatureLevel::FAILOVERS, FeatureLevel::REPORTS].map(Cluster::at);
+    for cluster in [&mut older, &mut cluster] {
+        cluster.apply(&put()).unwrap();
+        cluster.apply(&create_topic()).unwrap();
+    }
+    let mut text = String::new();
+    for command in commands {
+        assert_eq!(older.apply(&command), Err(ErrorCode::Unsupported), "{command:?}");
+        if matches!(command, Command::FreezeForPromotion { .. }) {
+            cluster.apply(&read_only(false)).unwrap();
+        }
+        cluster.apply(&command).unwrap();
+        let bytes = command.encode();
+        assert_eq!(Command::decode(&bytes), Ok(command));
+        survives_corruption(&bytes, Command::decode);
+        text += &format!("{}\n", hex(&bytes));
+    }
+    check("bytes/metadata_commands_of_reports_v26.hex", &text);
+    check("bytes/metadata_snapshot_with_reports_v26.hex", &hex(&cluster.0.encode()));
+    assert_eq!(cluster.0.mirrors().mode(TOPIC).unwrap().promoted_by, "west");
+    cluster.apply(&read_only(false)).unwrap();
+    assert_eq!(cluster.0.mirrors().mode(TOPIC).unwrap().promoted_by, "");
 }

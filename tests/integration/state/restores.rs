@@ -160,3 +160,18 @@ fn claims_plans_and_read_only_modes_need_their_level_and_keep_their_bytes() {
     check("bytes/metadata_snapshot_v15.hex", &hex(&cluster.0.encode()));
     survives_corruption(&cluster.0.encode(), Machine::decode);
 }
+
+#[test]
+fn a_plan_that_accepts_loss_and_has_a_report_keeps_its_bytes() {
+    let mut plan = RestorePlan::default();
+    plan.accepts_loss.insert(TOPIC);
+    plan.report = Some(Default::default());
+    let planned =
+        command(TieringChange::Planned(Box::new(plan), Box::new(TieringChange::TakeOver)));
+    assert!(Cluster::at(FeatureLevel::FAILOVERS).apply(&planned).is_err());
+    let mut cluster = Cluster::at(FeatureLevel::REPORTS);
+    cluster.apply(&planned).unwrap();
+    assert_eq!(cluster.0.move_reports().len(), 1);
+    check("bytes/metadata_command_of_a_plan_v26.hex", &hex(&planned.encode()));
+    assert_eq!(Command::decode(&planned.encode()), Ok(planned));
+}

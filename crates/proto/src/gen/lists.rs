@@ -361,6 +361,7 @@ macro_rules! with_messages {
         RecordHeader
         ConfigEntry
         OffsetRange
+        MoveReport
         CreateTopicsRequest
         NewTopic
         ConfigValue
@@ -612,6 +613,7 @@ macro_rules! with_messages {
         SetTopicModeResponse
         ExportToMirrorRequest
         ExportToMirrorResponse
+        ExportedMode
         ExportedQueue
         RouteUser
         QueueSetting

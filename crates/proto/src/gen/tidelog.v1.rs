@@ -253,6 +253,39 @@ pub struct OffsetRange {
     #[prost(int64, tag = "2")]
     pub end: i64,
 }
+/// MoveReport says what a restore, a promotion or a failover lacks. The metadata keeps the last 32.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveReport {
+    /// "cluster restore", "topic restore", "mirror promote" or "mirror failover".
+    #[prost(string, tag = "1")]
+    pub command: ::prost::alloc::string::String,
+    /// The id of the lost cluster, the restored topic, or the mirror.
+    #[prost(string, tag = "2")]
+    pub source: ::prost::alloc::string::String,
+    /// When the command ran.
+    #[prost(int64, tag = "3")]
+    pub time_ms: i64,
+    /// Apart from `losses` and `topics_left_behind`, this cluster has every record that the source had
+    /// acknowledged by this time. Unset if no such time is known.
+    #[prost(int64, optional, tag = "4")]
+    pub complete_time_ms: ::core::option::Option<i64>,
+    /// What is missing or damaged.
+    #[prost(string, repeated, tag = "5")]
+    pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The topics whose records were not moved.
+    #[prost(string, repeated, tag = "6")]
+    pub topics_left_behind: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The groups that have committed offsets since the complete time. They skip input whose output may
+    /// be missing.
+    #[prost(string, repeated, tag = "7")]
+    pub groups_ahead: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The groups that were given their offsets of the complete time instead.
+    #[prost(string, repeated, tag = "8")]
+    pub groups_rewound: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether a list was cut at 200 entries.
+    #[prost(bool, tag = "9")]
+    pub is_truncated: bool,
+}
 /// OffsetBound is the start or the end of a partition's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -12397,6 +12430,9 @@ pub struct MirrorSettings {
     /// Whether the topics apply their own retention, instead of following the source's log start.
     #[prost(bool, tag = "6")]
     pub own_retention: bool,
+    /// A regular expression for the whole names of the topics to leave out. An empty one matches none.
+    #[prost(string, tag = "7")]
+    pub excluded_topics: ::prost::alloc::string::String,
 }
 /// CreateMirrorRequest defines a mirror.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -12413,9 +12449,13 @@ pub struct CreateMirrorRequest {
     /// Whether to change nothing.
     #[prost(bool, tag = "4")]
     pub validate_only: bool,
+    /// Whether the topics that were promoted here become read-only, so that they can be copies again.
+    /// The caller then deletes those of `existing` that are refused.
+    #[prost(bool, tag = "5")]
+    pub recopy: bool,
 }
 /// CreateMirrorResponse lists what the mirror will copy.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateMirrorResponse {
     /// Id of the source cluster.
     #[prost(string, tag = "1")]
@@ -12441,6 +12481,10 @@ pub struct CreateMirrorResponse {
     /// What is not copied, and why. A dry run against Kafka also lists what will behave differently.
     #[prost(string, repeated, tag = "8")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The read-only topics of this cluster that have a namesake at the source. Those that are not
+    /// refused continue as its copies.
+    #[prost(message, repeated, tag = "9")]
+    pub existing: ::prost::alloc::vec::Vec<RejoinedTopic>,
 }
 /// DescribeMirrorsRequest selects mirrors.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -12486,6 +12530,9 @@ pub struct Mirror {
     /// What the last passes did not copy. `problems` and `notes` include it.
     #[prost(message, repeated, tag = "9")]
     pub left_out: ::prost::alloc::vec::Vec<MirrorOmission>,
+    /// The reports of its promotions and failovers, oldest first.
+    #[prost(message, repeated, tag = "10")]
+    pub reports: ::prost::alloc::vec::Vec<MoveReport>,
 }
 /// MirrorOmission is something that a mirror does not copy.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -12576,6 +12623,18 @@ pub struct MirrorPartition {
     /// read-only partition has an open transaction.
     #[prost(uint64, tag = "12")]
     pub revision: u64,
+    /// Whether `problem` is that the source has deleted the topic. The copy then lacks nothing.
+    #[prost(bool, tag = "13")]
+    pub is_deleted: bool,
+    /// How long the leader has been retrying after `problem`.
+    #[prost(uint64, tag = "14")]
+    pub problem_ms: u64,
+    /// When the leader noticed `lost`.
+    #[prost(int64, tag = "15")]
+    pub lost_time_ms: i64,
+    /// The copy has every record that the source had acknowledged by this time. Absent if that is unknown.
+    #[prost(int64, optional, tag = "16")]
+    pub complete_time_ms: ::core::option::Option<i64>,
 }
 /// ChangeMirrorRequest names a mirror and an action.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -12628,6 +12687,9 @@ pub struct VerifyMirrorRequest {
     /// `offsets`, and the mirror need not exist.
     #[prost(string, tag = "7")]
     pub promoted_topic_id: ::prost::alloc::string::String,
+    /// With `promoted_topic_id`: also compare records that were copied from that topic.
+    #[prost(bool, tag = "8")]
+    pub proves_copies: bool,
 }
 /// VerifyMirrorResponse is the result for the offsets below `next_offset`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -12706,6 +12768,9 @@ pub struct PromoteMirrorResponse {
     /// The kinds of state that `compare` has covered.
     #[prost(string, repeated, tag = "5")]
     pub compared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What the topics lack or, with `validate_only`, would lack.
+    #[prost(message, optional, tag = "6")]
+    pub report: ::core::option::Option<MoveReport>,
 }
 /// RejoinMirrorRequest names the topics that follow the promoted cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -12759,6 +12824,9 @@ pub struct SetTopicModeRequest {
     /// If set, the call fails with INCONSISTENT_CLUSTER_ID in any other cluster.
     #[prost(string, tag = "3")]
     pub cluster_id: ::prost::alloc::string::String,
+    /// With `read_only`: the id of the cluster that is promoting its copies of the topics.
+    #[prost(string, tag = "4")]
+    pub promoted_by: ::prost::alloc::string::String,
 }
 /// SetTopicModeResponse tells whether the mode is in force.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -12782,6 +12850,9 @@ pub struct ExportToMirrorRequest {
     /// The name of one of this cluster's mirrors, for `ledger`. That needs Alter on the cluster.
     #[prost(string, tag = "4")]
     pub ledger_of: ::prost::alloc::string::String,
+    /// The topics for `statuses`.
+    #[prost(string, repeated, tag = "5")]
+    pub status_of: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// ExportToMirrorResponse is for another Tidelog broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -12813,6 +12884,28 @@ pub struct ExportToMirrorResponse {
     /// The subjects that have settings but no version. The registry's API does not list them.
     #[prost(string, repeated, tag = "9")]
     pub unversioned_subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The topics that are not writable.
+    #[prost(message, repeated, tag = "10")]
+    pub modes: ::prost::alloc::vec::Vec<ExportedMode>,
+    /// The logs and gaps of the topics in `status_of`.
+    #[prost(message, repeated, tag = "11")]
+    pub statuses: ::prost::alloc::vec::Vec<MirrorTopic>,
+    /// The ids of the clusters that this one was restored from.
+    #[prost(string, repeated, tag = "12")]
+    pub restored_from: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// ExportedMode says why a topic is not writable.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportedMode {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// For a copy: the id of its original. Otherwise the topic is read-only.
+    #[prost(string, tag = "2")]
+    pub copy_of: ::prost::alloc::string::String,
+    /// The id of the cluster whose promotion has made it read-only, if one has.
+    #[prost(string, tag = "3")]
+    pub promoted_by: ::prost::alloc::string::String,
 }
 /// ExportedQueue names a queue for QueueBackupService.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -17517,6 +17610,9 @@ pub struct DescribeRemoteResponse {
     /// Whether this cluster owns that cluster's objects.
     #[prost(bool, tag = "7")]
     pub has_taken_over: bool,
+    /// The reports of this cluster's restores, oldest first.
+    #[prost(message, repeated, tag = "8")]
+    pub reports: ::prost::alloc::vec::Vec<MoveReport>,
 }
 /// RemoteTopic is a topic's use of the store.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -17609,6 +17705,9 @@ pub struct CheckRemoteRequest {
     /// Whether a repair may use listed objects that no checksum ties to the partition's log.
     #[prost(bool, tag = "6")]
     pub trust_listing: bool,
+    /// Whether a repair turns the offsets whose records it cannot recover into a gap.
+    #[prost(bool, tag = "7")]
+    pub accept_loss: bool,
 }
 /// CheckRemoteResponse is the result for some objects.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -17635,6 +17734,9 @@ pub struct CheckRemoteResponse {
     /// recovery. They are kept until retention passes them.
     #[prost(string, repeated, tag = "7")]
     pub orphaned: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The problems that `accept_loss` has turned into gaps.
+    #[prost(string, repeated, tag = "8")]
+    pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// FlushRemoteRequest names a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -17665,7 +17767,7 @@ pub struct FlushRemoteResponse {
 /// RestoreClusterRequest selects a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreClusterRequest {
-    /// If set, it must be the brokers' `remote.url`.
+    /// If set, it must be the brokers' `remote.rehearsal_url` or, without one, their `remote.url`.
     #[prost(string, tag = "1")]
     pub url: ::prost::alloc::string::String,
     /// The id of the lost cluster. Needed only if the store has several.
@@ -17681,7 +17783,7 @@ pub struct RestoreClusterRequest {
     /// Only describe what would be restored.
     #[prost(bool, tag = "5")]
     pub validate_only: bool,
-    /// Whether to proceed although the response has `losses`.
+    /// Whether to proceed although the response has `losses`. Missing and damaged records become gaps.
     #[prost(bool, tag = "6")]
     pub accept_loss: bool,
     /// Whether the topics with `expiring_bytes` come back read-only, which suspends their retention.
@@ -17691,8 +17793,8 @@ pub struct RestoreClusterRequest {
     #[prost(bool, tag = "8")]
     pub rewind_groups: bool,
 }
-/// RestoreClusterResponse describes the backup. After the restore has started, it has only the id
-/// and the losses.
+/// RestoreClusterResponse describes the backup. After the restore has started, it has only the id,
+/// the losses and the report.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreClusterResponse {
     /// The id of the lost cluster.
@@ -17716,6 +17818,10 @@ pub struct RestoreClusterResponse {
     /// What was uploaded, but would not be restored.
     #[prost(string, repeated, tag = "7")]
     pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What the cluster lacks or, with `validate_only`, would lack. DescribeRemote also has the damage
+    /// that the restore meets later.
+    #[prost(message, optional, tag = "8")]
+    pub report: ::core::option::Option<MoveReport>,
 }
 /// RestoreTopicRequest names a deleted topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -17754,6 +17860,9 @@ pub struct RestoreTopicResponse {
     /// What was uploaded, but would not be restored.
     #[prost(string, repeated, tag = "3")]
     pub losses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// As in RestoreClusterResponse.
+    #[prost(message, optional, tag = "4")]
+    pub report: ::core::option::Option<MoveReport>,
 }
 /// RestoredTopic is what the store has of a topic.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -17974,7 +18083,7 @@ pub mod remote_service_client {
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
-        /// call changes nothing, unless it adds `take_over`.
+        /// call changes nothing, unless it adds `take_over` or `rewind_groups`.
         pub async fn restore_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::RestoreClusterRequest>,
@@ -18075,7 +18184,7 @@ pub mod remote_service_server {
             Err(tonic::Status::unimplemented("this server does not implement the method"))
         }
         /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
-        /// call changes nothing, unless it adds `take_over`.
+        /// call changes nothing, unless it adds `take_over` or `rewind_groups`.
         async fn restore_cluster(
             &self,
             request: tonic::Request<super::RestoreClusterRequest>,

@@ -202,6 +202,21 @@ pub enum Command {
         /// The changes.
         changes: Vec<(ClusterSetting, Option<u64>)>,
     },
+    /// Makes writable topics read-only, because another cluster promotes its copies of them. Needs
+    /// [`FeatureLevel::REPORTS`].
+    #[doc(hidden)]
+    FreezeForPromotion {
+        /// The topics, which must not be mirrors.
+        topics: Vec<TopicId>,
+        /// The id of the other cluster.
+        cluster: String,
+    },
+    /// Stores the report of a move, or adds to it. Needs [`FeatureLevel::REPORTS`].
+    #[doc(hidden)]
+    ReportMove {
+        /// The report.
+        report: Box<super::MoveReport>,
+    },
 }
 
 /// The topic that gets the partitions of a [`Command::CreateAssigned`].

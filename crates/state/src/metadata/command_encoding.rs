@@ -39,6 +39,8 @@ stored! {
         25 => ChangeTiering { change },
         26 => Balance { moves },
         27 => SetClusterSettings { changes },
+        28 => FreezeForPromotion { topics, cluster },
+        29 => ReportMove { report },
     } was FormAtFirstLevel;
     struct BrokerSpec { id, incarnation, rack, addresses & software as SoftwareAsAddress };
     enum AssignmentTarget { 0 => NewTopic { name, configs }, 1 => ExistingTopic { first_partition } };

@@ -71,6 +71,9 @@ impl Machine {
             Command::Balance { .. } | Command::SetClusterSettings { .. } => {
                 self.require(FeatureLevel::BALANCER, "the balancer")
             }
+            Command::FreezeForPromotion { .. } | Command::ReportMove { .. } => {
+                self.require(FeatureLevel::REPORTS, "recording a move")
+            }
             Command::SetReadOnly { .. } => {
                 self.require(FeatureLevel::MIRRORING, "a read-only topic")
             }

@@ -68,10 +68,11 @@ pub struct Machine {
     pub(super) ledgers: Arc<Ledgers>,
     pub(super) tiering: Arc<TieringTables>,
     pub(super) balancer: Arc<BalancerTables>,
+    pub(super) move_reports: Arc<Vec<super::MoveReport>>,
 }
 
 inventory!(Machine {
-    Brokers: applied, cluster, feature_level, brokers, removed, removal_times, balancer;
+    Brokers: applied, cluster, feature_level, brokers, removed, removal_times, balancer, move_reports;
     Partitions: names;
     Defaults: configs;
     Producers: producer_id_next;
@@ -393,7 +394,14 @@ impl Machine {
                 self.change_mirror(name, change, append_time, changes)
             }
             Command::SetReadOnly { topics, is_read_only } => {
-                self.set_read_only(topics, *is_read_only, append_time)
+                self.set_read_only(topics, *is_read_only, "", append_time)
+            }
+            Command::FreezeForPromotion { topics, cluster } => {
+                self.set_read_only(topics, true, cluster, append_time)
+            }
+            Command::ReportMove { report } => {
+                self.report_move(report);
+                Ok(Outcome::ConfigsSet)
             }
             Command::CreateAssigned { topic, target, assignments, unreachable } => {
                 let (first, reply) = match *target {

@@ -66,6 +66,7 @@ mod leaders;
 mod legacy;
 mod machine;
 mod mirrors;
+mod move_reports;
 mod moves;
 mod outcome;
 mod placement;
@@ -106,6 +107,7 @@ pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
 pub use mirrors::{
     Ledger, MIRRORS_MAX, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section, TopicMode,
 };
+pub use move_reports::MoveReport;
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
 pub use placement::place;
 pub use plan::{

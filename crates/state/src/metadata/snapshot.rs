@@ -19,7 +19,7 @@ stored! {
         applied, cluster, feature_level as Level, producer_id_next, configs,
         brokers as ByKey, removed since 3, removal_times since 6, topics, security since 7,
         queues was OptionalQueues, schemas since 9, mirrors since TAGGED, ledgers since TAGGED,
-        tiering since TAGGED; 1 => balancer needs BALANCER,
+        tiering since TAGGED; 1 => balancer needs BALANCER, 2 => move_reports needs REPORTS,
     } derived { names } check index_names;
     struct ClusterId(_);
     struct Broker {

@@ -67,12 +67,18 @@ pub enum MirrorChange {
         /// The entries.
         changes: Vec<SecurityChange>,
     },
+    /// Makes copies ordinary read-only topics, because their originals were restored or replaced.
+    #[doc(hidden)]
+    Release(Vec<TopicId>),
 }
 
 impl MirrorChange {
     /// The feature level that the change needs.
     pub(in crate::metadata) const fn level(&self) -> FeatureLevel {
         match self {
+            Self::Record(Section::ReadOnly | Section::Seeds, _) | Self::Release(_) => {
+                FeatureLevel::REPORTS
+            }
             Self::Record(..)
             | Self::ReserveSchemaIds(_)
             | Self::DropQueue(_)
@@ -169,7 +175,13 @@ impl Machine {
                     unreachable: unreachable.clone(),
                 };
                 self.create_topic(&creation, now, changes)?;
+                self.place_beside_seed(name, *topic, unreachable);
                 tables.attach(name, *topic, *source_id, now);
+            }
+            MirrorChange::Release(topics) => {
+                for id in tables.unpromoted(name).into_iter().filter(|id| topics.contains(id)) {
+                    tables.set(id, WriteMode::ReadOnly, now).mirror.clear();
+                }
             }
             MirrorChange::Adopt(topics) => self.adopt(&mut tables, name, topics, now)?,
             MirrorChange::Promote { topics, gap } => {
@@ -222,6 +234,7 @@ impl Machine {
         &mut self,
         topics: &[TopicId],
         is_read_only: bool,
+        promoted_by: &str,
         now: Timestamp,
     ) -> Reply {
         let mode = if is_read_only { WriteMode::ReadOnly } else { WriteMode::Writable };
@@ -231,7 +244,8 @@ impl Machine {
         }
         for id in topics {
             if self.mirrors.mode(*id).map(|known| known.mode).unwrap_or_default() != mode {
-                Arc::make_mut(&mut self.mirrors).set(*id, mode, now);
+                let changed = Arc::make_mut(&mut self.mirrors).set(*id, mode, now);
+                promoted_by.clone_into(&mut changed.promoted_by);
             }
         }
         Ok(Outcome::ConfigsSet)
@@ -295,7 +309,9 @@ impl Machine {
             if tables.copying(*id).is_some_and(|(mirror, _)| mirror == name) {
                 let topic = self.changeable_topic(*id)?;
                 tables.find(name)?.promoted.insert(topic.name.clone());
-                let mode = tables.set(*id, WriteMode::Writable, now);
+                let is_read_only = self.ledger(name).has(Section::ReadOnly, &id.to_string());
+                let mode = if is_read_only { WriteMode::ReadOnly } else { WriteMode::Writable };
+                let mode = tables.set(*id, mode, now);
                 mode.gap = gap;
                 mode.gap_partitions = topic.partitions.len() as u32;
             }
@@ -347,8 +363,9 @@ impl MirrorTables {
 
     fn attach(&mut self, name: &str, topic: TopicId, source_id: u128, now: Timestamp) {
         let mode = self.set(topic, WriteMode::Mirror, now);
-        *mode =
-            TopicMode { mirror: name.to_owned(), source_id, gap: 0, gap_partitions: 0, ..*mode };
+        let TopicMode { mode: kind, revision, .. } = *mode;
+        let mirror = name.to_owned();
+        *mode = TopicMode { mode: kind, revision, mirror, source_id, ..TopicMode::default() };
     }
 
     fn set_unpromoted(&mut self, name: &str, mode: WriteMode, now: Timestamp) {
@@ -357,7 +374,9 @@ impl MirrorTables {
 
     fn set(&mut self, topic: TopicId, mode: WriteMode, now: Timestamp) -> &mut TopicMode {
         let entry = self.topics.entry(topic).or_default();
-        entry.mode = mode;
+        if std::mem::replace(&mut entry.mode, mode) != mode {
+            entry.promoted_by.clear();
+        }
         // With the time, a revision is new to the partitions even after the metadata has lost
         // entries in an unsafe recovery.
         entry.revision = entry.revision.saturating_add(1).max(now.0.try_into().unwrap_or(0));

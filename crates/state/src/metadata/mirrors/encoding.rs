@@ -17,12 +17,15 @@ stored! {
         11 => DropQueue(id),
         12 => MarkUsed(topic),
         13 => Inherit { source_cluster, is_first, changes },
+        14 => Release(topics),
     };
     struct MirrorTables { mirrors, topics };
     struct Mirror { settings, is_paused, is_finished, promoted, copied };
     struct MirrorSettings {
         source_cluster, topics, groups, copies_schemas, copies_acls, copies_users,
-        has_own_retention,
+        has_own_retention; 1 => excluded_topics needs REPORTS,
     };
-    struct TopicMode { mode, revision, mirror, source_id, gap, gap_partitions };
+    struct TopicMode {
+        mode, revision, mirror, source_id, gap, gap_partitions; 1 => promoted_by needs REPORTS,
+    };
 }

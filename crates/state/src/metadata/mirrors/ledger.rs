@@ -46,6 +46,12 @@ pub enum Section {
     OwnRecords,
     /// The names of the topics that must be copied again, with a JSON object of the configs that they keep.
     OwnConfigs,
+    /// The ids of the copies whose originals are read-only, and that stay so when they are promoted.
+    #[doc(hidden)]
+    ReadOnly,
+    /// The ids of the diverged topics whose first records match the source's, with the details as JSON.
+    #[doc(hidden)]
+    Seeds,
 }
 
 /// The ledgers of a cluster.
@@ -92,6 +98,8 @@ impl Section {
         Self::Rejoined,
         Self::OwnRecords,
         Self::OwnConfigs,
+        Self::ReadOnly,
+        Self::Seeds,
     ];
 }
 

@@ -1,13 +1,14 @@
 //! Mirrors of other clusters, and the write modes of topics. The tables hold no address and no
 //! secret: a mirror's name refers to a file on each broker.
 //!
-//! `change` applies the commands, `encoding` has the formats, `ledger` holds what mirrors have learned, and
-//! `schema_ids` keeps the ids of two clusters apart.
+//! `change` applies the commands, `encoding` has the formats, `ledger` holds what mirrors have learned,
+//! `schema_ids` keeps the ids of two clusters apart, and `seeds` lets a new copy start from a deleted topic.
 
 mod change;
 mod encoding;
 mod ledger;
 mod schema_ids;
+mod seeds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,11 +55,14 @@ pub struct MirrorSettings {
     pub copies_users: bool,
     /// Whether the topics apply their own retention, instead of following the source's log start.
     pub has_own_retention: bool,
+    /// A regular expression for the topics to leave out. An empty one matches none.
+    #[doc(hidden)]
+    pub excluded_topics: String,
 }
 
 inventory!(MirrorSettings {
     Mirrors: source_cluster, topics, groups, copies_schemas, copies_acls, copies_users,
-        has_own_retention;
+        has_own_retention, excluded_topics;
 });
 
 /// A mirror.
@@ -97,10 +101,13 @@ pub struct TopicMode {
     gap: u64,
     /// The partition count at that time.
     gap_partitions: u32,
+    /// The id of the cluster whose promotion has made the topic read-only, or an empty string.
+    #[doc(hidden)]
+    pub promoted_by: String,
 }
 
 inventory!(TopicMode {
-    WriteModes: mode, revision;
+    WriteModes: mode, revision, promoted_by;
     Mirrors: mirror, source_id;
     Offsets: gap, gap_partitions;
 });

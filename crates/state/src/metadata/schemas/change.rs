@@ -67,6 +67,7 @@ impl Machine {
         if matches!(change, SchemaChange::Register { id: None, schema, .. } if before.id_of(schema.guid).is_none())
         {
             self.avoid_source_schema_ids();
+            self.avoid_peer_schema_ids();
         }
         // A rejected change must skip no ids.
         let mut tables = Arc::unwrap_or_clone(std::mem::replace(&mut self.schemas, before));

@@ -117,7 +117,9 @@ impl Machine {
                 let tables = self.tiering_mut();
                 topics.iter().for_each(|topic| _ = tables.restoring.remove(topic));
                 tables.is_restoring_cluster &= !tables.restoring.is_empty();
-                Arc::make_mut(&mut tables.plan).ends.retain(|id, _| tables.restoring.contains(id));
+                let plan = Arc::make_mut(&mut tables.plan);
+                plan.ends.retain(|id, _| tables.restoring.contains(id));
+                plan.accepts_loss.retain(|id| tables.restoring.contains(id));
             }
             TieringChange::TakeOver => {
                 let tables = self.tiering_mut();

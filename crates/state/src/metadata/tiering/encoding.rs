@@ -25,7 +25,10 @@ stored! {
         name, time, partitions, origins, is_expired, replication_factor, configs,
         is_read_only since TAGGED,
     };
-    struct RestorePlan { ends, read_only, coordinators, rewind_to, fingerprint };
+    struct RestorePlan {
+        ends, read_only, coordinators, rewind_to, fingerprint;
+        1 => accepts_loss needs REPORTS, 2 => report needs REPORTS,
+    };
 }
 
 /// Any change other than `Planned`. Nested plans could overflow the reader's stack.

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::{Offset, RaftGroupId, Timestamp, TopicId};
 
+use crate::metadata::MoveReport;
+
 /// What the preview of a restore has found, and what the operator has chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -18,6 +20,12 @@ pub struct RestorePlan {
     pub rewind_to: Option<Timestamp>,
     /// For a cluster: a checksum that changes when its backup does.
     pub fingerprint: Option<u32>,
+    /// The new topics whose missing and damaged records become gaps.
+    #[doc(hidden)]
+    pub accepts_loss: BTreeSet<TopicId>,
+    /// The first report of the restore. It moves to the cluster's list when the restore starts.
+    #[doc(hidden)]
+    pub report: Option<MoveReport>,
 }
 
 impl RestorePlan {

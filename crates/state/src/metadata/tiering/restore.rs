@@ -158,8 +158,10 @@ impl Machine {
         for id in plan.read_only.intersection(&self.tiering.restoring) {
             Arc::make_mut(&mut self.mirrors).freeze(*id, now);
         }
+        plan.report.iter().for_each(|report| self.report_move(report));
         let tables = self.tiering_mut();
         let known = Arc::make_mut(&mut tables.plan);
+        known.accepts_loss.extend(plan.accepts_loss.intersection(&tables.restoring));
         known.ends.extend(plan.ends.clone());
         known.ends.retain(|id, _| tables.restoring.contains(id));
         if plan.fingerprint.is_some() {
