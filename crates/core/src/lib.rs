@@ -110,6 +110,7 @@ pub mod limits;
 mod maps;
 mod metrics;
 mod mirror;
+mod move_reports;
 mod network;
 mod operations;
 mod outbound;

@@ -30,6 +30,7 @@ mod layout;
 mod log;
 mod memory;
 mod object;
+mod rehearsal;
 mod store;
 
 pub use self::block::Block;
@@ -39,4 +40,5 @@ pub use self::layout::{Folder, ObjectKind};
 pub use self::log::{Access, RemoteLog};
 pub use self::memory::MemoryStore;
 pub use self::object::{BLOCK_BYTES, OBJECT_BYTES, ObjectBuilder};
+pub use self::rehearsal::RehearsalStore;
 pub use self::store::{Error, Listing, Store};

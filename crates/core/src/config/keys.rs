@@ -399,6 +399,8 @@ keys! {
     "The most bytes per second that this broker fetches from the sources of all mirrors. `0B` means no limit. If this is below the sources' produce rate, the mirrors never catch up."
     "remote.url": Option<String> = remote.url;
     "The object store for [tiered topics](tiering.md) and for the backup of the cluster: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `file:///PATH`. Use the same value on all brokers."
+    "remote.rehearsal_url": Option<String> = remote.rehearsal_url;
+    "In a cluster that [rehearses a restore](backup.md#rehearse): the `remote.url` of the production cluster. The brokers only read it, with the same endpoint and credentials as their own store."
     "remote.endpoint": Option<String> = remote.endpoint;
     "The address of the store's server, such as `https://s3.example.com`, if it is not the cloud's own."
     "remote.region": Option<String> = remote.region;

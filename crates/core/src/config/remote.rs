@@ -14,6 +14,10 @@ use super::{ByteSize, Span, read_text};
 pub struct RemoteConfig {
     /// The bucket and the prefix, or the directory.
     pub url: Option<String>,
+    /// The store of the cluster whose restore this one rehearses.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rehearsal_url: Option<String>,
     /// The server's address, if it is not the cloud's own.
     pub endpoint: Option<String>,
     /// The region of an S3 bucket.
@@ -47,6 +51,7 @@ impl Default for RemoteConfig {
     fn default() -> Self {
         Self {
             url: None,
+            rehearsal_url: None,
             endpoint: None,
             region: None,
             credentials: None,
@@ -71,7 +76,16 @@ impl RemoteConfig {
 
     /// The store, if one is configured.
     pub(crate) fn cloud(&self) -> Option<CloudConfig> {
-        let mut cloud = CloudConfig::new(self.url.clone()?, read_text);
+        self.url.clone().map(|url| self.cloud_at(url))
+    }
+
+    /// The store that a rehearsal only reads, if one is configured.
+    pub(crate) fn rehearsed_cloud(&self) -> Option<CloudConfig> {
+        self.rehearsal_url.clone().map(|url| self.cloud_at(url))
+    }
+
+    fn cloud_at(&self, url: String) -> CloudConfig {
+        let mut cloud = CloudConfig::new(url, read_text);
         cloud.endpoint.clone_from(&self.endpoint);
         cloud.region.clone_from(&self.region);
         cloud.credentials.clone_from(&self.credentials);
@@ -79,7 +93,7 @@ impl RemoteConfig {
         cloud.proxy.clone_from(&self.proxy);
         cloud.kms_key.clone_from(&self.kms_key);
         cloud.virtual_host = self.virtual_host;
-        Some(cloud)
+        cloud
     }
 
     pub(super) fn problem(&self) -> Option<String> {
@@ -87,7 +101,11 @@ impl RemoteConfig {
         let missing = has_details.then_some(
             "remote.url is missing: it is required with remote.endpoint and remote.credentials",
         );
-        self.cloud().map_or(missing, |cloud| cloud.problem()).map(str::to_owned)
+        let rehearsal = self.rehearsed_cloud().and_then(|cloud| match self.url {
+            Some(_) => Some(format!("in remote.rehearsal_url: {}", cloud.problem()?)),
+            None => Some("remote.url is missing: it is required with remote.rehearsal_url".into()),
+        });
+        self.cloud().map_or(missing, |cloud| cloud.problem()).map(str::to_owned).or(rehearsal)
     }
 
     /// The most memory that downloads and uploads take.

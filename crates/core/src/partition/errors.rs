@@ -145,11 +145,18 @@ pub(crate) fn read_error(err: &ReadError) -> Error {
 /// The error for a client's write to a topic that is a mirror or read-only.
 pub(crate) fn read_only(machine: &Machine, topic: TopicId) -> Error {
     machine.refuse_mirror(topic).err().map(rejected).unwrap_or_else(|| {
+        let promoted_by = machine.mirrors().mode(topic).map_or("", |mode| &mode.promoted_by);
         let topic = topic_name(machine, RaftGroupId::new(topic, PartitionId(0)));
-        let message = format!(
-            "topic {topic} is read-only: write to its successor, or run `tidelog topic mode \
-             {topic} --writable`"
-        );
+        let message = match promoted_by {
+            "" => format!(
+                "topic {topic} is read-only: write to its successor, or run `tidelog topic mode \
+                 {topic} --writable`"
+            ),
+            cluster => format!(
+                "topic {topic} is read-only, because it has moved to cluster {cluster}: write \
+                 there or, if its promotion has not finished, run `tidelog mirror promote` there again"
+            ),
+        };
         Error::new(ErrorCode::PolicyViolation, message)
     })
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use tidelog_remote::{Bucket, CloudStore, Folder};
+use tidelog_remote::{Bucket, CloudStore, Folder, RehearsalStore};
 use tidelog_state::archive::ObjectId;
 use tidelog_state::metadata::{ClusterId, Command, TieringChange};
 
@@ -33,12 +33,15 @@ pub(super) struct Context {
 /// Prepares the configured store, without using it.
 pub(crate) fn open_bucket(core: &Core, cluster_id: &str) -> io::Result<Option<Arc<Bucket>>> {
     let Some(config) = core.config.remote.cloud() else { return Ok(None) };
-    let store = match core.env.network.object_store() {
+    let mut store = match core.env.network.object_store() {
         Some(store) => store,
         None => Arc::new(CloudStore::new(config)?),
     };
     let cluster =
         parse_cluster(cluster_id).ok_or_else(|| io::Error::other("the cluster id is malformed"))?;
+    if let Some(config) = core.config.remote.rehearsed_cloud() {
+        store = Arc::new(RehearsalStore::new(store, Arc::new(CloudStore::new(config)?), cluster));
+    }
     Ok(Some(Bucket::new(store, cluster, core.config.remote.cache.0)))
 }
 

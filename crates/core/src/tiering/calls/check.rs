@@ -7,12 +7,13 @@ use tidelog_proto::v1::{CheckRemoteRequest, CheckRemoteResponse};
 use tidelog_raft::Partition;
 use tidelog_remote::ObjectKind;
 use tidelog_state::archive::{ObjectId, Row};
-use tidelog_types::{ErrorCode, RaftGroupId};
+use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId};
 
 use super::{ask_leader, begin, store_failed, to_leader};
+use crate::cluster::rejected;
 use crate::partition::led_partition;
 use crate::security::audit::changes::Change;
-use crate::tiering::leader::{Evidence, Job};
+use crate::tiering::leader::{Evidence, Job, Loss};
 use crate::tiering::store::{Context, concurrently, damage};
 use crate::tiering::{StoreError, listing};
 use crate::{Error, Session};
@@ -35,12 +36,18 @@ pub(crate) async fn check(
     request: CheckRemoteRequest,
 ) -> Result<CheckRemoteResponse, Error> {
     let cx = &begin(session).await?;
+    if request.accept_loss {
+        cx.cluster
+            .machine()
+            .require(FeatureLevel::REPORTS, "accepting a loss")
+            .map_err(rejected)?;
+    }
     let call = to_leader(session, cx, &request.topic, request.partition)?;
     let change = (request.repair && request.offset == 0).then(|| {
         Change::topic(
             "RepairArchive",
             &request.topic,
-            format_args!("partition={}", request.partition),
+            format_args!("partition={} accept_loss={}", request.partition, request.accept_loss),
         )
     });
     session
@@ -66,19 +73,24 @@ async fn on_leader(
         .boxed()
     };
     let mut check = run().await.map_err(store_failed)?;
+    let evidence = if request.trust_listing { Evidence::Listing } else { Evidence::Checksum };
     let mut found = BTreeSet::new();
     // A repaired manifest can reveal damaged objects.
     while request.repair && check.response.problems.iter().any(|problem| !found.contains(problem)) {
         found.extend(check.response.problems);
-        ask_leader(
-            cx,
-            group,
-            Job::Repair(
-                check.damaged,
-                if request.trust_listing { Evidence::Listing } else { Evidence::Checksum },
-            ),
-        )
-        .await?;
+        let repaired =
+            ask_leader(cx, group, Job::Repair(check.damaged, evidence, Loss::Refused)).await;
+        repaired.or_else(|error| if request.accept_loss { Ok(()) } else { Err(error) })?;
+        check = run().await.map_err(store_failed)?;
+    }
+    // Give up only what the repair could not recover.
+    let mut lost = Vec::new();
+    let is_new = |lost: &[String], check: &Check<'_>| {
+        check.response.problems.iter().any(|problem| !lost.contains(problem))
+    };
+    while request.repair && request.accept_loss && is_new(&lost, &check) {
+        lost.extend(check.response.problems);
+        ask_leader(cx, group, Job::Repair(check.damaged, evidence, Loss::Accepted)).await?;
         check = run().await.map_err(store_failed)?;
     }
     if request.offset == 0 {
@@ -89,8 +101,9 @@ async fn on_leader(
             confirmed => confirmed?,
         }
     }
-    found.retain(|problem| !check.response.problems.contains(problem));
-    Ok(CheckRemoteResponse { repaired: found.into_iter().collect(), ..check.response })
+    found.retain(|problem| !check.response.problems.contains(problem) && !lost.contains(problem));
+    lost.retain(|problem| !check.response.problems.contains(problem));
+    Ok(CheckRemoteResponse { repaired: found.into_iter().collect(), lost, ..check.response })
 }
 
 impl Check<'_> {

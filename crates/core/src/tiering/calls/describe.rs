@@ -8,9 +8,10 @@ use tidelog_types::{PartitionId, RaftGroupId};
 
 use crate::auth::{Operation, Resource};
 use crate::tiering::deleted::expiry;
+use crate::tiering::restore::report;
 use crate::tiering::status::{self, Survey};
 use crate::topics::changes::find_topic;
-use crate::{Error, Session};
+use crate::{Error, Session, move_reports};
 
 pub(crate) async fn describe(
     session: &Session,
@@ -48,6 +49,7 @@ pub(crate) async fn describe(
         restored_from: tables.restored_from().map(|id| id.to_string()).unwrap_or_default(),
         is_restoring: tables.is_restoring_cluster(),
         has_taken_over: !tables.taken_over().is_empty(),
+        reports: report::all(&machine).map(move_reports::to_proto).collect(),
     })
 }
 

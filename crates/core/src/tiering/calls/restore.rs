@@ -8,7 +8,7 @@ use tidelog_remote::Folder;
 use tidelog_state::metadata::{ClusterId, Command, Custody, Machine, RestorePlan, TieringChange};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::inventory::Path;
-use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
+use tidelog_types::{ErrorCode, FeatureLevel, Timestamp, TopicId};
 use tracing::info;
 
 use super::{begin, store_failed};
@@ -18,10 +18,10 @@ use crate::security::audit::changes::Change;
 use crate::tiering::custody::Intent;
 use crate::tiering::restore::offsets::Rewind;
 use crate::tiering::restore::preview::{ClusterPreview, TopicPreview, slow_clock};
-use crate::tiering::restore::{backup, notes, repeated};
+use crate::tiering::restore::{backup, notes, repeated, report};
 use crate::tiering::store::{Context, damage, parse_cluster, propose};
 use crate::tiering::{StoreError, failed};
-use crate::{Error, Session, invalid, limits};
+use crate::{Error, Session, invalid, limits, move_reports};
 
 /// More offsets than a partition takes in an upload interval.
 const OFFSET_GAP_DEFAULT: u64 = 1_000_000_000;
@@ -38,18 +38,26 @@ pub(crate) async fn restore_cluster(
     let audit = |action| {
         [Change::cluster(action, format_args!("from={lost} accept_loss={}", request.accept_loss))]
     };
-    let response = if cx.cluster.machine().tiering().restored_from().is_none() {
+    let machine = cx.cluster.machine();
+    let is_repeated = machine.tiering().restored_from().is_some();
+    let mut response = if is_repeated {
+        let losses = Vec::from_iter(repeated::objection(cx, lost, &request).boxed().await);
+        let report = report::stored(&machine, lost).as_ref().map(move_reports::to_proto);
+        RestoreClusterResponse {
+            cluster_id: lost.to_string(),
+            losses,
+            report,
+            ..Default::default()
+        }
+    } else {
         let preview = ClusterPreview::read(cx, lost).await.map_err(store_failed)?;
-        cx.cluster
-            .machine()
-            .require(preview.metadata.feature_level(), "the backup")
-            .map_err(rejected)?;
-        let mut plan = plan(&preview.topics, request.keep_expired);
+        machine.require(preview.metadata.feature_level(), "the backup").map_err(rejected)?;
+        let mut plan = plan(&preview.topics, request.keep_expired, request.accept_loss);
         plan.coordinators = preview.coordinators.len() as u32;
         plan.rewind_to =
             request.rewind_groups.then(|| preview.complete_to().unwrap_or(preview.last_upload));
         plan.fingerprint = Some(preview.fingerprint());
-        let response = describe(cx, lost, &preview, &plan).await.map_err(store_failed)?;
+        let response = describe(cx, lost, &preview, &mut plan).await.map_err(store_failed)?;
         if !request.validate_only {
             refuse_losses(&response.losses, request.accept_loss)?;
             session
@@ -58,13 +66,17 @@ pub(crate) async fn restore_cluster(
             info!(from = %lost, losses = ?response.losses, "started to restore a cluster");
         }
         response
-    } else {
-        let losses = Vec::from_iter(repeated::objection(cx, lost, &request).boxed().await);
-        RestoreClusterResponse { cluster_id: lost.to_string(), losses, ..Default::default() }
     };
     if request.take_over && !request.validate_only {
         refuse_losses(&response.losses, request.accept_loss)?;
         session.audited(audit("TakeOverCluster"), take_over(cx, lost)).await?;
+    }
+    let rewinds = request.rewind_groups && machine.tiering().plan().rewind_to.is_none();
+    if let Some(stored) = report::stored(&machine, lost).filter(|_| rewinds) {
+        let rewind = report::rewind(cx, lost, stored, request.validate_only).boxed();
+        let changes = audit("RewindGroups").into_iter().filter(|_| !request.validate_only);
+        let report = session.audited(Vec::from_iter(changes), rewind).await?;
+        response.report = Some(move_reports::to_proto(&report));
     }
     Ok(response)
 }
@@ -123,9 +135,14 @@ pub(crate) async fn restore_topic(
     };
     let topics = [preview.boxed().await.map_err(store_failed)?];
     let losses = Vec::from_iter(slow_clock(cx, deleted.time).into_iter().chain(topics[0].losses()));
+    let mut report = move_reports::new(Path::TopicRestore, name, new_id.0, cx.core.now());
+    report.complete_to = topics[0].summary.complete_time_ms.map(Timestamp);
+    report.losses.extend(losses.clone());
     if !request.validate_only {
         refuse_losses(&losses, request.accept_loss)?;
-        let change = planned(cx, plan(&topics, request.keep_expired), change)?;
+        let mut plan = plan(&topics, request.keep_expired, request.accept_loss);
+        plan.report = Some(report.clone());
+        let change = planned(cx, plan, change)?;
         let audit = Change::topic("RestoreTopic", name, format_args!("from={}", deleted.name));
         session.audited([audit], propose(&cx.cluster, change)).await?;
         info!(topic = name, from = %id, ?losses, "started to restore a topic");
@@ -143,6 +160,7 @@ Some(Path::TopicRestore.differences()),
         topic: Some(topic.summary),
         notes: notes.into_iter().flatten().collect(),
         losses,
+        report: Some(move_reports::to_proto(&report)),
     })
 }
 
@@ -154,19 +172,28 @@ fn refuse_losses(losses: &[String], are_accepted: bool) -> Result<(), Error> {
     ))
 }
 
-fn plan(topics: &[TopicPreview], keeps_expired: bool) -> RestorePlan {
+fn plan(topics: &[TopicPreview], keeps_expired: bool, accepts_loss: bool) -> RestorePlan {
     let mut plan = RestorePlan::default();
     for topic in topics.iter().filter(|topic| topic.summary.is_tiered) {
         let ends = topic.ends();
         assert_eq!(ends.len(), topic.summary.partitions as usize, "the plan has every partition");
         plan.ends.insert(topic.id, ends);
+        plan.accepts_loss.extend(accepts_loss.then_some(topic.id));
         plan.read_only
             .extend((keeps_expired && topic.summary.expiring_bytes > 0).then_some(topic.id));
     }
     plan
 }
 
-fn planned(cx: &Context, plan: RestorePlan, change: TieringChange) -> Result<TieringChange, Error> {
+fn planned(
+    cx: &Context,
+    mut plan: RestorePlan,
+    change: TieringChange,
+) -> Result<TieringChange, Error> {
+    if !move_reports::are_stored(&cx.cluster.machine()) {
+        plan.accepts_loss.clear();
+        plan.report = None;
+    }
     match cx
         .cluster
         .machine()
@@ -185,10 +212,19 @@ fn offset_gap(wanted: Option<u64>) -> Result<u64, Error> {
 }
 
 async fn choose_cluster(cx: &Context, request: &RestoreClusterRequest) -> Result<ClusterId, Error> {
-    let url = cx.core.config.remote.url.as_deref().unwrap_or_default();
+    let config = &cx.core.config.remote;
+    let (key, url) = match &config.rehearsal_url {
+        Some(_) if request.take_over => {
+            return Err(invalid(
+                "this cluster has a remote.rehearsal_url, so it cannot take over: start the brokers with the lost cluster's remote.url instead",
+            ));
+        }
+        Some(url) => ("remote.rehearsal_url", url.as_str()),
+        None => ("remote.url", config.url.as_deref().unwrap_or_default()),
+    };
     if !request.url.is_empty() && request.url.trim_end_matches('/') != url.trim_end_matches('/') {
         return Err(invalid(format!(
-            "this cluster's remote.url is {url}: a restored cluster keeps reading the old objects, so start the brokers with the lost cluster's remote.url"
+            "this cluster's {key} is {url}: a restored cluster keeps reading the old objects, so set {key} to the lost cluster's remote.url"
         )));
     }
     let named = parse_cluster(&request.cluster_id).filter(|id| *id != cx.bucket.cluster());
@@ -219,16 +255,28 @@ async fn check_no_successor(cx: &Context, lost: ClusterId) -> Result<(), StoreEr
     )))
 }
 
+/// Describes the backup, and adds the report to the `plan`.
 async fn describe(
     cx: &Context,
     lost: ClusterId,
     preview: &ClusterPreview,
-    plan: &RestorePlan,
+    plan: &mut RestorePlan,
 ) -> Result<RestoreClusterResponse, StoreError> {
-    let rewind = Rewind::read(cx, lost, plan.rewind_to).await?;
+    let rewinds = plan.rewind_to.is_some();
+    let time = preview.complete_to().unwrap_or(preview.last_upload);
+    let rewind = match Rewind::read(cx, lost, Some(time)).await {
+        // Without a rewind, the restore needs no older snapshot. Every group then counts as ahead.
+        Err(_) if !rewinds => Rewind::default(),
+        rewind => rewind?,
+    };
+    let mut report = report::of_cluster(cx, lost, preview, &rewind);
+    if rewinds {
+        report.groups_rewound = std::mem::take(&mut report.groups_ahead);
+    }
+    report.normalize();
     let groups = preview.coordinators.iter().flat_map(|coordinator| coordinator.groups());
     let restarted = groups.filter(|(name, group)| {
-        rewind.offsets(name).is_some_and(|earlier| {
+        rewind.offsets(name).filter(|_| rewinds).is_some_and(|earlier| {
             group.offsets().any(|(partition, _)| !earlier.contains_key(partition))
         })
     });
@@ -243,6 +291,7 @@ async fn describe(
         notes,
         complete_time_ms: preview.complete_to().map(|time| time.0),
         losses: preview.losses(),
+        report: Some(move_reports::to_proto(plan.report.insert(report))),
     })
 }
 

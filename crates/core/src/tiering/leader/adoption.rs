@@ -4,6 +4,7 @@
 //! sends reads of those offsets to the store. Only a compacted log is copied, because compaction needs
 //! it on disk. The write mode of the metadata then adds the offset gap, as after a mirror's failover.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use tidelog_remote::{Access, RemoteLog};
@@ -11,15 +12,16 @@ use tidelog_state::archive::{Archive, ArchiveCommand, Manifest, PartitionBackup}
 use tidelog_state::partition::{ModeCommand, RESTORE_REVISION, SourceCheckpoint, WriteMode};
 use tidelog_state::queue::{Start, Table};
 use tidelog_types::Offset;
-use tidelog_types::batch::{self, Batch, BatchKind, SharedBatch};
+use tidelog_types::batch::{Batch, BatchKind};
 use tracing::info;
 
 use super::{Leader, Step};
-use crate::limits;
+use crate::mirror::copy_batches;
 use crate::partition::{append_mirrored, decode};
 use crate::tiering::custody::Intent;
 use crate::tiering::effects::has_unsaved_letters;
 use crate::tiering::restore::archived::{Archived, shortfall};
+use crate::tiering::restore::report;
 use crate::tiering::store::damage;
 use crate::tiering::{StoreError, call_failed, failed};
 
@@ -32,13 +34,16 @@ impl Leader<'_> {
         let machine = self.cx.cluster.machine();
         let origin = machine.origins(group.topic).first().copied();
         self.cx.confirm_store(Intent::Upload).await?;
-        let found = Archived::read(&self.cx, origin, group.partition).await?;
+        let mut found = Archived::read(&self.cx, origin, group.partition).await?;
         if let Some(shortfall) = shortfall(found.end(), machine.tiering().plan().end(group)) {
             return Err(failed(format_args!(
                 "{shortfall}: check this broker's access to the store, or bring the objects back"
             )));
         }
         let complete_to = found.complete_to();
+        if machine.tiering().plan().accepts_loss.contains(&group.topic) {
+            self.accept_damage(&mut found).await?;
+        }
         let Archived { mut manifest, mut backup, .. } = found;
         let provenance = backup.provenance.take().unwrap_or_default();
         self.fit_queues(&manifest, &mut backup);
@@ -84,6 +89,18 @@ impl Leader<'_> {
         Ok(Step::Idle)
     }
 
+    async fn accept_damage(&self, found: &mut Archived) -> Result<(), StoreError> {
+        let mut gaps = self.bridge_damage(found).await?;
+        let line = |gap: &Range<Offset>| {
+            format!("offsets {} to {} are lost, and readers skip them", gap.start, gap.end.0 - 1)
+        };
+        report::add_losses(&self.cx, self.group(), gaps.iter().map(line).collect()).await?;
+        gaps.extend(found.backup.gaps.iter());
+        gaps.sort_by_key(|gap| gap.start);
+        found.backup.gaps = gaps.into_iter().collect();
+        Ok(())
+    }
+
     fn fit_queues(&self, manifest: &Manifest, backup: &mut PartitionBackup) {
         let group = self.group();
         let machine = self.cx.cluster.machine();
@@ -123,6 +140,8 @@ impl Leader<'_> {
             let Err(err) = damage(self.copy_records(manifest).await)? else {
                 return Ok(manifest.log_start);
             };
+            let loss = format!("readers stop at offset {}: {err}", self.log_end());
+            report::add_losses(&self.cx, self.group(), vec![loss]).await?;
             // The next leader must not take the placeholders for copied records.
             let mut source = SourceCheckpoint::default();
             source.stop = err.to_string();
@@ -146,12 +165,16 @@ impl Leader<'_> {
         while self.log_end() < manifest.end() {
             let _memory = self.cx.core.tiering.objects.acquire().await;
             let from = self.log_end();
-            let block =
+            let mut block =
                 source.read(&archive, from, usize::MAX, Access::Until(manifest.end())).await?;
             let end = block.end().expect("a read returns a batch");
-            let copies = decode(&self.cx.core, block.batches, move |batches| copy(batches, from))
-                .await
-                .map_err(call_failed)?;
+            block.batches.retain(|batch| {
+                batch.has_records() && !matches!(batch.kind(), BatchKind::Marker { .. })
+            });
+            let copies =
+                decode(&self.cx.core, block.batches, move |batches| copy_batches(batches, from))
+                    .await
+                    .map_err(call_failed)?;
             self.append(
                 end,
                 copies.map_err(|err| {
@@ -179,22 +202,4 @@ impl Leader<'_> {
     fn log_end(&self) -> Offset {
         self.partition.watermarks().progress.high_watermark
     }
-}
-
-fn copy(batches: Vec<SharedBatch>, from: Offset) -> Result<Vec<Batch>, batch::BatchError> {
-    let copy = |batch: SharedBatch| {
-        batch::mirror(
-            &batch.into_bytes(),
-            from,
-            batch::Origin::Tidelog,
-            limits::DECOMPRESSED_BYTES_MAX,
-        )
-        .map(|copy| copy.batch)
-        .transpose()
-    };
-    batches
-        .into_iter()
-        .filter(|batch| batch.has_records() && !matches!(batch.kind(), BatchKind::Marker { .. }))
-        .filter_map(copy)
-        .collect()
 }

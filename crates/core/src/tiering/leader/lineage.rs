@@ -9,8 +9,8 @@ use tidelog_remote::ObjectKind;
 use tidelog_state::archive::ObjectId;
 use tidelog_types::{Durability, LogIndex, Offset, Term};
 
-use super::Leader;
 use super::repair::Evidence;
+use super::{Leader, Loss};
 use crate::partition::epoch_end;
 use crate::tiering::custody::{Intent, newer_uploads};
 use crate::tiering::store::damage;
@@ -64,7 +64,7 @@ impl Leader<'_> {
         match self.partition.archive().manifest {
             committed if committed.map(|(id, _)| id) == newest => Ok(()),
             None => self.open_archive().await,
-            Some(_) => self.repair(&BTreeSet::new(), Evidence::Checksum).await,
+            Some(_) => self.repair(&BTreeSet::new(), Evidence::Checksum, Loss::Refused).await,
         }
     }
 

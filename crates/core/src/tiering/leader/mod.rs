@@ -11,6 +11,7 @@
 //! | `rewrite` | replaces the archive of a compacted log |
 //! | `sweep` | deletes unreferenced objects |
 //! | `repair` | replaces damaged objects |
+//! | `gaps` | replaces accepted damage with a gap |
 //! | `proof` | finds the objects of a lost manifest by its checksum |
 //! | `closing` | deletes the archive when tiering is turned off |
 //! | `adoption` | fills a partition that is being restored |
@@ -18,6 +19,7 @@
 mod adoption;
 mod closing;
 mod commit;
+mod gaps;
 mod lineage;
 mod proof;
 mod repair;
@@ -35,7 +37,7 @@ use tidelog_types::Term;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-pub(super) use self::repair::Evidence;
+pub(super) use self::repair::{Evidence, Loss};
 use self::sweep::Sweeper;
 use super::eviction::Scope;
 use super::worker::{Request, Worker};
@@ -64,7 +66,7 @@ pub(super) enum Job {
     /// Upload all stable records, and then evict.
     Flush(Scope),
     /// Rebuild the manifest, and replace these data objects.
-    Repair(BTreeSet<ObjectId>, Evidence),
+    Repair(BTreeSet<ObjectId>, Evidence, Loss),
     /// Check that the leader may upload.
     Confirm,
     /// Supersede the uploads of another history.
@@ -151,7 +153,7 @@ impl<'a> Leader<'a> {
             // its first segment. Uploads cannot continue until a repair lists the evicted records
             // again.
             _ if self.upload_start() < self.partition.local_start() => {
-                self.repair(&BTreeSet::new(), Evidence::Checksum).await?
+                self.repair(&BTreeSet::new(), Evidence::Checksum, Loss::Refused).await?
             }
             (TierMode::On, _) if self.is_upload_due(policy) => {
                 self.upload().await?;
@@ -172,7 +174,7 @@ impl<'a> Leader<'a> {
             _ if self.cx.cluster.refuse_restoring(self.group().topic).is_err() => {
                 Err(failed("the topic is being restored"))
             }
-            Job::Repair(damaged, evidence) => self.repair(&damaged, evidence).await,
+            Job::Repair(damaged, evidence, loss) => self.repair(&damaged, evidence, loss).await,
             Job::Overrule => self.overrule().await,
             Job::Flush(_) if self.policy().mode != TierMode::On => Err(failed(
                 "the topic does not upload: set remote.storage.enable=true and remote.log.copy.disable=false",

@@ -2,9 +2,11 @@
 //!
 //! For each offset, the leader takes the first of: an intact object of the old manifest, a new upload
 //! from its own disk, and a listed object for which there is [`Evidence`]. A damaged object without a local
-//! copy stays in the manifest, so that readers keep getting an error instead of other records or none.
+//! copy stays in the manifest, so that readers keep getting an error instead of other records or none,
+//! until an operator accepts its [`Loss`].
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use tidelog_remote::{Folder, ObjectKind};
@@ -27,11 +29,19 @@ pub(in crate::tiering) enum Evidence {
     Listing,
 }
 
+/// Whether records that cannot be recovered become a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::tiering) enum Loss {
+    Refused,
+    Accepted,
+}
+
 impl Leader<'_> {
     pub(super) async fn repair(
         &mut self,
         damaged: &BTreeSet<ObjectId>,
         evidence: Evidence,
+        loss: Loss,
     ) -> Result<(), StoreError> {
         self.confirm().await?;
         let archive = self.partition.archive();
@@ -67,14 +77,21 @@ impl Leader<'_> {
                     let until = old.map(|row| row.extent.end).or(later.map(|row| row.extent.start));
                     self.put_records(next..until.unwrap_or(end)).await?
                 }
+                Some(row) if loss == Loss::Accepted => {
+                    let end = row.extent.end.min(self.partition.local_start());
+                    self.put_gap(next..end, row.extent.last_append).await?
+                }
                 Some(row) => row,
                 None => {
                     if listed.is_none() {
                         listed = Some(self.unlisted_rows(&known).await?);
                     }
                     let listed = listed.as_deref().unwrap_or_default();
-                    let row = best_at(listed, next)
-                        .ok_or_else(|| self.hole(next, listed.iter().chain(later)))?;
+                    let Some(row) = best_at(listed, next) else {
+                        let hole = next..self.hole_end(next, listed.iter().chain(later));
+                        manifest.push(self.fill_hole(hole, loss).await?);
+                        continue;
+                    };
                     // Beyond the archive's end, the log has lost the command that had the checksum.
                     if evidence == Evidence::Checksum && next < archive.extent.end {
                         return Err(failed(format_args!(
@@ -142,14 +159,19 @@ impl Leader<'_> {
         Ok(concurrently(steps.into_iter()).await?.into_iter().flatten().collect())
     }
 
-    fn hole<'r>(&self, start: Offset, rows: impl Iterator<Item = &'r Row>) -> StoreError {
-        let end = rows
-            .map(|row| row.extent.start)
-            .filter(|next| *next > start)
-            .fold(self.partition.local_start(), Offset::min);
-        failed(format_args!(
-            "no object has the offsets {start} to {}: bring it back, or trim the partition to offset {end}",
-            end.0 - 1
-        ))
+    fn hole_end<'r>(&self, start: Offset, rows: impl Iterator<Item = &'r Row>) -> Offset {
+        let starts = rows.map(|row| row.extent.start).filter(|next| *next > start);
+        starts.fold(self.partition.local_start(), Offset::min)
+    }
+
+    async fn fill_hole(&self, hole: Range<Offset>, loss: Loss) -> Result<Row, StoreError> {
+        if loss == Loss::Accepted {
+            return self.put_gap(hole, self.partition.archive().extent.first_append).await;
+        }
+        Err(failed(format_args!(
+            "no object has the offsets {} to {}: bring it back, or run `tidelog remote check --repair --accept-loss`",
+            hole.start,
+            hole.end.0 - 1
+        )))
     }
 }

@@ -79,18 +79,18 @@ impl Archived {
             .max(self.manifest.extent().last_append)
     }
 
-    /// Returns the data objects, and an error for each page or data object that is missing or has another size.
-    pub(super) async fn verify(
+    /// Returns the data objects, and each page or data object that is missing or has another size.
+    pub(in crate::tiering) async fn verify(
         &mut self,
         cx: &Context,
         partition: PartitionId,
-    ) -> Result<(Vec<Row>, Vec<StoreError>), StoreError> {
+    ) -> Result<(Vec<Row>, Vec<(Row, StoreError)>), StoreError> {
         let mut rows = Vec::new();
         let mut errors = Vec::new();
         for row in &self.manifest.rows {
             match damage(cx.bucket.data_rows(partition, *row).await)? {
                 Ok(paged) => rows.extend(paged),
-                Err(err) => errors.push(err),
+                Err(err) => errors.push((*row, err)),
             }
         }
         rows.retain(|row| row.extent.end > self.manifest.log_start);
@@ -100,12 +100,11 @@ impl Archived {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => unknown.insert(cx.bucket.ids(&folder).await?),
             };
+            let name = folder.object(row.id);
             match listed.binary_search_by_key(&row.id, |(id, _)| *id) {
                 Ok(index) if listed[index].1 == u64::from(row.size) => {}
-                Ok(_) => {
-                    errors.push(StoreError::corrupt(&folder.object(row.id), "its size is wrong"))
-                }
-                Err(_) => errors.push(StoreError::Missing(folder.object(row.id))),
+                Ok(_) => errors.push((*row, StoreError::corrupt(&name, "its size is wrong"))),
+                Err(_) => errors.push((*row, StoreError::Missing(name))),
             }
         }
         Ok((rows, errors))

@@ -5,6 +5,8 @@
 //! 2. Each partition's leader adopts its archive, at least up to that end, see `leader::adoption`.
 //! 3. For a cluster, the controller stores the committed [`offsets`].
 //! 4. The controller opens the topics.
+//!
+//! The first two steps fill the [`report`].
 
 pub(super) mod archived;
 pub(super) mod backup;
@@ -12,6 +14,7 @@ pub(super) mod notes;
 pub(crate) mod offsets;
 pub(super) mod preview;
 pub(super) mod repeated;
+pub(super) mod report;
 
 use std::time::Duration;
 

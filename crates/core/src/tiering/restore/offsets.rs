@@ -28,6 +28,7 @@ const OFFSETS_PER_COMMAND: usize = 500;
 
 /// The coordinators at an earlier time, if the groups are rewound. The timestamps of the input would not do,
 /// because a lagging group reads old records.
+#[derive(Default)]
 pub(in crate::tiering) struct Rewind(Option<Vec<Machine>>);
 
 impl Rewind {
@@ -152,7 +153,11 @@ fn limited(
 
 /// Lowers an offset to its value at the time of a rewind. `earlier` is `None` without a rewind, and
 /// `Some(None)` if the group had no offset then.
-fn rewind_to(committed: Offset, earlier: Option<Option<Offset>>, start: Offset) -> Offset {
+pub(super) fn rewind_to(
+    committed: Offset,
+    earlier: Option<Option<Offset>>,
+    start: Offset,
+) -> Offset {
     earlier.map_or(committed, |earlier| committed.min(start.max(earlier.unwrap_or(start))))
 }
 

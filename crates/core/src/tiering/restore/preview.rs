@@ -1,5 +1,6 @@
 //! Finds out what a restore would bring back, and what it would lack although it was uploaded.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -164,6 +165,12 @@ impl TopicPreview {
         self.partitions.iter().map(|partition| partition.start)
     }
 
+    /// The offsets of a partition's restored records.
+    pub(super) fn offsets(&self, partition: PartitionId) -> Option<Range<Offset>> {
+        let partition = self.partitions.get(partition.0 as usize)?;
+        Some(partition.start..partition.end?)
+    }
+
     pub(in crate::tiering) fn ends(&self) -> Vec<Option<Offset>> {
         self.partitions.iter().map(|partition| partition.end).collect()
     }
@@ -189,7 +196,7 @@ impl PartitionPreview {
         let point = origin.and_then(|origin| {
             points.partitions.get(&RaftGroupId::new(origin.topic, group.partition))
         });
-        let damage = errors.first().map(|first| match errors.len() - 1 {
+        let damage = errors.first().map(|(_, first)| match errors.len() - 1 {
             0 => first.to_string(),
             more => format!("{first}, and {more} more are damaged"),
         });

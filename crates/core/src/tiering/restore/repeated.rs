@@ -8,6 +8,7 @@ use tidelog_types::{Offset, PartitionId, RaftGroupId};
 
 use super::notes::listing;
 use super::preview::{ClusterPreview, TopicPreview};
+use super::report;
 use crate::tiering::status;
 use crate::tiering::store::Context;
 
@@ -35,7 +36,8 @@ async fn difference(
     let must_be_current =
         !is_owner && (request.take_over || !is_restoring && plan.fingerprint.is_some());
     let must_not_expire = request.keep_expired && plan.read_only.is_empty();
-    if request.rewind_groups && plan.rewind_to.is_none() {
+    if request.rewind_groups && plan.rewind_to.is_none() && report::stored(&machine, lost).is_none()
+    {
         return Some("did not rewind the groups".to_owned());
     } else if !must_be_current && !must_not_expire {
         return None;
