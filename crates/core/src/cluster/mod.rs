@@ -91,6 +91,8 @@ pub(crate) struct Cluster {
     /// For each copy that this broker has led: the offset below which its source has confirmed a policy.
     pub(crate) cleanable:
         std::sync::Mutex<BTreeMap<RaftGroupId, (Offset, Option<CompactionPolicy>)>>,
+    /// The replicas of deleted topics that a mirror still reads.
+    pub(crate) seeds: std::sync::Mutex<BTreeMap<RaftGroupId, Arc<hosted::Replica>>>,
     /// When this broker noticed that each unreachable broker was down.
     down_since: watch::Sender<BTreeMap<BrokerId, Instant>>,
     machine: Opaque<watch::Receiver<Arc<Machine>>>,
@@ -120,6 +122,7 @@ impl Cluster {
         Arc::new(Self {
             me: identity.node(),
             cleanable: std::sync::Mutex::default(),
+            seeds: std::sync::Mutex::default(),
             id: identity.cluster_id.clone(),
             node,
             limits: Arc::clone(&core.limits),

@@ -80,9 +80,9 @@ families! {
         MIRROR_LAG_RECORDS: Gauge "tidelog_mirror_lag_records" ["mirror", "topic"], "Offsets that the source had at the last contact and that are not copied, in the partitions that this broker leads.";
         MIRROR_LAG_SECONDS: Gauge "tidelog_mirror_lag_seconds" ["mirror", "topic"], "The longest time since the copy of one of those partitions was complete. It also grows while the source is unreachable, or the mirror is paused.";
         MIRROR_WAITING: Gauge "tidelog_mirror_waiting_partitions" ["mirror", "topic"], "Those partitions that retry after a problem.";
-        MIRROR_STOPPED: Gauge "tidelog_mirror_stopped_partitions" ["mirror", "topic"], "Those partitions that have stopped and need an operator.";
-        MIRROR_LOST: Gauge "tidelog_mirror_lost_offsets" ["mirror", "topic"], "The size of the last range, in each of those partitions, that the source deleted before it was copied.";
-        MIRROR_PROBLEMS: Gauge "tidelog_mirror_problems" ["mirror"], "Problems in copying topics, offsets, schemas, users or queues. The controller reports this.";
+        MIRROR_STOPPED: Gauge "tidelog_mirror_stopped_partitions" ["mirror", "topic"], "Those partitions that have stopped and need an operator. A topic that the source has deleted does not count.";
+        MIRROR_LOST: Gauge "tidelog_mirror_lost_offsets" ["mirror", "topic"], "The size of the last range, in each of those partitions, that the source deleted before it was copied, for a day after the loss.";
+        MIRROR_PROBLEMS: Gauge "tidelog_mirror_problems" ["mirror"], "The topics, offsets, schemas, users or queues that a switch would lack, and unfinished promotions. The controller reports this.";
         MIRROR_OFFSETS_AGE: Gauge "tidelog_mirror_offsets_age_seconds" ["mirror"], "Time since the controller last copied all committed offsets.";
         MIRROR_FETCHED_BYTES: Counter "tidelog_mirror_fetched_bytes_total" [], "Bytes of batches that this broker has fetched from sources.";
     }

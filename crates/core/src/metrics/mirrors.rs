@@ -7,9 +7,10 @@ use super::page::Page;
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::limits;
+use crate::mirror::lacks::{self, Lack};
 use crate::mirror::status;
 
-type Value = fn(&MirrorPartition) -> u64;
+type Value<'a> = &'a dyn Fn(&MirrorPartition) -> u64;
 
 pub(super) fn show(page: &mut Page, core: &Core, cluster: &Cluster) {
     page.one(&m::MIRROR_FETCHED_BYTES, core.mirrors.fetched_bytes.value());
@@ -23,14 +24,18 @@ pub(super) fn show(page: &mut Page, core: &Core, cluster: &Cluster) {
     });
     let topics: Vec<_> =
         topics.filter(|(_, led)| !led.is_empty()).take(limits::METRICS_REPLICAS_MAX).collect();
-    let sums: [(_, Value); 4] = [
-        (&m::MIRROR_LAG_RECORDS, |partition| partition.lag_records),
-        (&m::MIRROR_WAITING, |partition| {
-            (!partition.is_stopped && !partition.problem.is_empty()).into()
+    let has = |report: &MirrorPartition, lack| {
+        lacks::of_partition(report, core.now()).any(|found| found == lack)
+    };
+    let sums: [(_, Value<'_>); 4] = [
+        (&m::MIRROR_LAG_RECORDS, &|report| if report.is_deleted { 0 } else { report.lag_records }),
+        (&m::MIRROR_WAITING, &|report| {
+            (!report.is_stopped && !report.is_deleted && !report.problem.is_empty()).into()
         }),
-        (&m::MIRROR_STOPPED, |partition| partition.is_stopped.into()),
-        (&m::MIRROR_LOST, |partition| {
-            partition.lost.map_or(0, |lost| lost.end.abs_diff(lost.start))
+        (&m::MIRROR_STOPPED, &|report| has(report, Lack::Stopped).into()),
+        (&m::MIRROR_LOST, &|report| {
+            let lost = report.lost.filter(|_| has(report, Lack::Lost));
+            lost.map_or(0, |lost| lost.end.abs_diff(lost.start))
         }),
     ];
     for (family, value) in sums {
@@ -41,7 +46,8 @@ pub(super) fn show(page: &mut Page, core: &Core, cluster: &Cluster) {
     }
     let seconds = |ms: u64| ms as f64 / 1_000.0;
     let longest = |led: &[MirrorPartition]| {
-        led.iter().filter_map(|partition| partition.lag_ms).max().map(seconds)
+        let copied = led.iter().filter(|partition| !partition.is_deleted);
+        copied.filter_map(|partition| partition.lag_ms).max().map(seconds)
     };
     page.many(
         &m::MIRROR_LAG_SECONDS,

@@ -2,72 +2,35 @@
 //! controller's jobs.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use tidelog_raft::Partition;
-use tidelog_types::sync::MutexExt;
-
+use super::{lacks, status};
 use crate::Core;
 use crate::cluster::Cluster;
 
 /// The most warnings in a report.
 pub(crate) const WARNINGS_MAX: usize = 20;
-/// A problem that may pass by itself is reported after this time.
-const GRACE: Duration = Duration::from_secs(10);
-/// How long lost records are reported. `mirror status` keeps showing them.
-const LOSS_REPORTED_MS: i64 = 24 * 3_600_000;
 
 /// One line per problem. Partitions with the same problem share a line.
 pub(crate) fn warnings(core: &Core, cluster: &Cluster) -> Vec<String> {
     let machine = cluster.machine();
-    if machine.mirrors().all().is_empty() {
-        return Vec::new();
-    }
-    let mut affected = BTreeMap::<_, Vec<_>>::new();
-    for replica in cluster.hosted.all().into_iter().filter(|replica| replica.leads()) {
-        if let Some(((name, _), partition)) =
-            machine.mirrors().copying(replica.group.topic).zip(replica.partition())
-        {
-            for problem in problems(core, partition) {
-                affected
-                    .entry((problem, name))
-                    .or_default()
-                    .push(format!("{}/{}", replica.topic, replica.group.partition));
+    let mut warnings = Vec::new();
+    for name in machine.mirrors().all().keys() {
+        let mirror = status::local(core, cluster, name, &machine.mirrors().unpromoted(name));
+        let mut affected = BTreeMap::<_, Vec<_>>::new();
+        for topic in &mirror.topics {
+            for report in &topic.partitions {
+                for lack in lacks::of_partition(report, core.now()) {
+                    let partitions = affected.entry(lack.text(report)).or_default();
+                    partitions.push(format!("{}/{}", topic.name, report.partition));
+                }
             }
         }
+        warnings.extend(affected.iter().map(|(problem, partitions)| match &partitions[..] {
+            [only] => format!("mirror {name}, partition {only}: {problem}"),
+            all => format!("mirror {name}, {} partitions such as {}: {problem}", all.len(), all[0]),
+        }));
+        warnings.extend(mirror.problems.iter().map(|problem| format!("mirror {name}: {problem}")));
     }
-    let of_partitions = affected.into_iter().map(|((problem, name), partitions)| match partitions
-        .len()
-    {
-        1 => format!("mirror {name}, partition {}: {problem}", partitions[0]),
-        count => format!("mirror {name}, {count} partitions such as {}: {problem}", partitions[0]),
-    });
-    let jobs = core.mirrors.jobs.locked().clone();
-    let of_jobs = jobs.iter().flat_map(|(name, job)| {
-        job.status().problems.into_iter().map(move |problem| format!("mirror {name}: {problem}"))
-    });
-    of_partitions.chain(of_jobs).take(WARNINGS_MAX).collect()
-}
-
-fn problems(core: &Core, partition: &Partition) -> impl Iterator<Item = String> {
-    let source = &partition.write_state().source;
-    let lost = source.lost.as_ref().filter(|(_, time)| core.now().0 - time.0 < LOSS_REPORTED_MS);
-    let lost = lost.map(|(offsets, _)| {
-        format!(
-            "lost offsets {} to {}, which the source deleted before they were copied",
-            offsets.start,
-            offsets.end.0 - 1
-        )
-    });
-    let seen = core
-        .mirrors
-        .observations
-        .locked()
-        .get(&partition.group())
-        .and_then(|seen| seen.problem.clone());
-    let waiting = seen
-        .filter(|(_, since)| since.elapsed() >= GRACE)
-        .map(|(problem, _)| format!("waiting: {problem}"));
-    let stopped = (!source.stop.is_empty()).then(|| format!("stopped: {}", source.stop));
-    lost.into_iter().chain(stopped.or(waiting))
+    warnings.truncate(WARNINGS_MAX);
+    warnings
 }

@@ -45,7 +45,10 @@ impl Link {
         name: &str,
         settings: MirrorSettings,
     ) -> Result<Self, Error> {
-        let known = core.mirrors.sources.locked().get(name).cloned();
+        // The mirror's own tasks must keep expecting its cluster.
+        let is_same = |mirror: &Mirror| mirror.settings.source_cluster == settings.source_cluster;
+        let is_same = find(&core.cluster()?.machine(), name).is_ok_and(is_same);
+        let known = core.mirrors.sources.locked().get(name).filter(|_| is_same).cloned();
         let source = Source::load(core, name, known).await?;
         source.expect_cluster(&settings.source_cluster);
         Ok(Self {
@@ -70,7 +73,7 @@ impl Link {
             return Err(failed("the source is this cluster itself"));
         } else if !expected.is_empty() && found != expected {
             return Err(failed(format!(
-                "the source's file leads to cluster {found}, but the mirror copies cluster {expected}"
+                "the source's file leads to cluster {found}, but the mirror copies cluster {expected}: if that was restored, run `tidelog mirror create --replace`"
             )));
         }
         Ok(())
@@ -91,6 +94,16 @@ impl Link {
         layout: &Layout,
         topics: Vec<String>,
     ) -> BTreeMap<String, Vec<Result<Offset, Error>>> {
+        self.bounds(layout, topics, Bound::HighWatermark).await
+    }
+
+    /// One end of the logs of the source's `topics`, by partition.
+    pub(super) async fn bounds(
+        &self,
+        layout: &Layout,
+        topics: Vec<String>,
+        bound: Bound,
+    ) -> BTreeMap<String, Vec<Result<Offset, Error>>> {
         let mut ends = BTreeMap::<_, Vec<_>>::new();
         let mut by_broker = BTreeMap::<_, Vec<_>>::new();
         for name in &topics {
@@ -107,7 +120,7 @@ impl Link {
             let located = Vec::from_iter(partitions.iter().map(|(at, ..)| at));
             let list = async {
                 let mut connection = self.source.connect(&self.core, &address).await?;
-                let listed = list_offsets(&mut connection, &located, Bound::HighWatermark).await?;
+                let listed = list_offsets(&mut connection, &located, bound).await?;
                 self.source.release(connection);
                 Ok(listed)
             };

@@ -10,9 +10,11 @@
 //! | `records` | copies the partitions that this broker leads |
 //! | `sync` | the controller's job: topics, configs, schemas, users, ACLs, offsets and queues |
 //! | `ledger`, `omissions` | remember what that job has copied and left out |
+//! | `seeds` | lets a new copy start from the matching records of a diverged topic |
 //! | `modes` | commits the metadata's write modes to the partitions' logs |
 //! | `supervisor` | starts and stops the tasks of those three |
 //! | `status`, `health` | collect what the leaders and the controller know |
+//! | `lacks` | decides what is an alarm |
 //! | `calls` | the operator's calls |
 //!
 //! # Invariants
@@ -25,6 +27,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod health;
+pub(crate) mod lacks;
 mod ledger;
 mod link;
 mod modes;
@@ -32,6 +35,7 @@ mod omissions;
 mod records;
 #[cfg(test)]
 mod samples;
+mod seeds;
 mod source;
 pub(crate) mod status;
 mod supervisor;
@@ -46,9 +50,11 @@ use tidelog_types::RaftGroupId;
 use tokio::sync::Semaphore;
 
 use self::records::Observation;
+pub(crate) use self::seeds::copy as copy_batches;
 use self::source::Source;
 pub(crate) use self::supervisor::supervise;
 use self::sync::Job;
+pub(crate) use self::sync::rewinds::{SafeOffsets, rewind as rewind_groups};
 use crate::config::MirrorConfig;
 use crate::counters::Counter;
 use crate::limits;

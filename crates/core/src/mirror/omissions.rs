@@ -12,7 +12,8 @@ use crate::request::at_most;
 use crate::{Core, Error, invalid};
 
 /// What can precede the colon in an item.
-const ITEM_TYPES: [&str; 5] = ["acl", "subject", "group", "tombstones", "history"];
+const ITEM_TYPES: [&str; 8] =
+    ["topic", "exchange", "user", "acl", "subject", "group", "tombstones", "history"];
 const ITEM_BYTES_MAX: usize = 1_024;
 const ACCEPTED_MAX: usize = 100_000;
 
@@ -35,7 +36,7 @@ pub(super) enum Severity {
     Consent,
     /// The next pass tries again, and a promotion needs it to succeed.
     Failure,
-    /// It makes `verify` fail.
+    /// It makes `verify` fail, but a switch would lack nothing: this cluster has changed its copy.
     Difference,
     /// It follows from the mirror's settings or limits, or was accepted.
     Note,
@@ -82,13 +83,21 @@ impl Omission {
         topics.is_empty() || self.topic.is_empty() || topics.contains(&self.topic)
     }
 
-    /// Whether the health check reports it.
+    /// The topic that is not copied, if it is about one.
+    pub(super) fn topic_left_behind(&self) -> Option<&str> {
+        self.item.strip_prefix("topic:")
+    }
+
+    /// Whether it is an alarm, because a switch would lack something that the source has.
     pub(super) fn is_problem(&self) -> bool {
         self.severity <= Severity::Failure
     }
 
     pub(super) fn text(&self) -> String {
         match self.severity {
+            Severity::Consent if self.topic_left_behind().is_some() => {
+                format!("{} (delete it here, or it needs consent: {})", self.description, self.item)
+            }
             Severity::Consent => format!("{} (needs consent: {})", self.description, self.item),
             _ => self.description.clone(),
         }
@@ -220,7 +229,7 @@ mod tests {
             ("group:a:b", true),
             ("group:", false),
             ("group", false),
-            ("topic:a", false),
+            ("queue:a", false),
             (&long, false),
         ] {
             assert_eq!(check_items(&[item.to_owned()]).is_ok(), is_valid, "{item}");

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ledger;
 use super::omissions::Omission;
+use super::source::says_gone;
 use crate::Core;
 use crate::cluster::Cluster;
 use crate::cluster::hosted::can_serve;
@@ -23,6 +24,9 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 /// An idle fetch takes half a second. A complete copy whose last response is newer than this has no lag.
 const FRESH_MS: u64 = 2_000;
+
+/// How much older than its arrival the end in a source's response is assumed to be.
+const RESPONSE_AGE: Duration = Duration::from_secs(1);
 
 pub(super) const PROMOTED: &str = "promoted";
 pub(super) const PROMOTING: &str = "promoting";
@@ -60,7 +64,7 @@ pub(crate) fn local(core: &Core, cluster: &Cluster, name: &str, topics: &[TopicI
 }
 
 /// Asks all live brokers. The result has those of `topics` that exist, sorted by name.
-pub(super) async fn survey(
+pub(crate) async fn survey(
     core: &Core,
     cluster: &Cluster,
     name: &str,
@@ -141,6 +145,11 @@ fn of_partition(core: &Core, partition: &Partition) -> MirrorPartition {
     let source_end =
         seen.end.map_or(Offset::ZERO, |(end, _)| end).max(writes.source.end).max(copied);
     let has_transaction = writes.mode == WriteMode::ReadOnly && !transactions.open().is_empty();
+    let problem_ms =
+        seen.problem.as_ref().map_or(0, |(_, since)| since.elapsed().as_millis() as u64);
+    // A saved time says when the copy began until the copy has reached the end that was saved with it.
+    let saved = writes.source.caught_up.filter(|_| copied >= writes.source.end);
+    let complete_to = seen.complete_to.or(saved.map(|time| time.saturating_sub(RESPONSE_AGE)));
     let problem = match seen.problem {
         _ if has_transaction => "a transaction is still open".to_owned(),
         Some((problem, _)) if writes.source.stop.is_empty() => problem,
@@ -159,7 +168,11 @@ fn of_partition(core: &Core, partition: &Partition) -> MirrorPartition {
             .end
             .filter(|(seen, _)| *seen == end)
             .map_or(0, |(_, since)| since.elapsed().as_millis() as u64),
+        is_deleted: says_gone(&problem),
         problem,
+        problem_ms,
+        complete_time_ms: complete_to.map(|time| time.0),
+        lost_time_ms: writes.source.lost.as_ref().map_or(0, |(_, time)| time.0),
         is_stopped: !writes.source.stop.is_empty(),
         lost: writes.source.lost.clone().map(|(offsets, _)| offsets.into()),
         handover: (!is_mirror).then(|| writes.handover.clone().into()),
@@ -217,4 +230,9 @@ fn of_topic(machine: &Machine, topic: &Topic, reported: Vec<MirrorPartition>) ->
 /// The id of `topic` at the source, or 0 if the source has no topic ids.
 pub(super) fn source_id(topic: &v1::MirrorTopic) -> u128 {
     topic.source_topic_id.parse().map_or(0, |TopicId(id)| id)
+}
+
+/// Whether the copy of `topic` has stopped because the source has deleted its original.
+pub(super) fn is_deleted(topic: &v1::MirrorTopic) -> bool {
+    topic.partitions.iter().any(|partition| partition.is_stopped && partition.is_deleted)
 }

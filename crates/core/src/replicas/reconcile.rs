@@ -79,7 +79,8 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
         log_names::publish(&seen);
         let is_done = reconcile(&cluster, &config, scope, is_fresh).await;
         if is_done {
-            topics.clear();
+            // A mirror releases a seed without a change to its topic.
+            topics.retain(|topic| seen.is_seed(*topic));
         }
         tokio::select! {
             biased;
@@ -182,7 +183,9 @@ fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionCo
     // A read-only topic keeps all its records, so that a copy of it can resume.
     let is_frozen =
         machine.mirrors().mode(group.topic).is_some_and(|mode| mode.mode == WriteMode::ReadOnly)
-            || machine.refuse_restoring(group.topic).is_err();
+            || machine.refuse_restoring(group.topic).is_err()
+            || machine.is_seed(group.topic)
+                && machine.topic(group.topic)?.state == TopicState::Deleting;
     let retains = !is_frozen && !machine.follows_log_start(group.topic);
     Some(PartitionConfig {
         segment_bytes: config.segment_bytes.min(machine.segment_bytes_max(group.topic)),
@@ -391,6 +394,7 @@ async fn leave(cluster: &Arc<Cluster>, groups: Vec<(RaftGroupId, LogIndex)>) -> 
 /// the Raft membership that removed this node.
 async fn delete_replica(cluster: &Cluster, group: RaftGroupId, released: LogIndex) -> bool {
     cluster.hosted.remove(group);
+    cluster.seeds.locked().remove(&group);
     match cluster.node.delete_replica(group, released).await {
         Ok(()) => true,
         Err(err) => {
@@ -403,21 +407,21 @@ async fn delete_replica(cluster: &Cluster, group: RaftGroupId, released: LogInde
 
 /// Deletes the local replicas of deleted topics, and reports that to the controller.
 async fn delete(cluster: &Arc<Cluster>, Scope { machine, topics }: Scope<'_>) -> bool {
-    let deleting: Vec<_> = topics
+    let (seeds, deleting): (Vec<_>, Vec<_>) = topics
         .iter()
         .filter_map(|id| machine.topic(*id))
         .filter(|topic| topic.state == TopicState::Deleting)
         .filter(|topic| topic.deleting_on().contains(&cluster.me))
         .map(|topic| (topic.id, topic.partitions.len() as u32))
-        .collect();
+        .partition(|(topic, _)| machine.is_seed(*topic));
+    for replica in groups_of(&seeds).into_iter().filter_map(|group| cluster.hosted.find(group)) {
+        cluster.hosted.remove(replica.group);
+        cluster.seeds.locked().insert(replica.group, replica);
+    }
     if deleting.is_empty() {
         return true;
     }
-    let mut groups = Vec::new();
-    for (topic, partitions) in &deleting {
-        groups.extend((0..*partitions).map(|number| RaftGroupId::new(*topic, PartitionId(number))));
-    }
-    let failed: BTreeSet<TopicId> = stream::iter(groups)
+    let failed: BTreeSet<TopicId> = stream::iter(groups_of(&deleting))
         .map(|group| async move {
             let deleted = delete_replica(cluster, group, LogIndex::ZERO).await;
             (!deleted).then_some(group.topic)
@@ -440,4 +444,12 @@ async fn delete(cluster: &Arc<Cluster>, Scope { machine, topics }: Scope<'_>) ->
         warn!(%err, "failed to report to the controller that a deleted topic's replicas are gone, retrying");
     }
     reported.is_ok() && failed.is_empty()
+}
+
+/// The partitions of topics with these partition counts.
+fn groups_of(topics: &[(TopicId, u32)]) -> Vec<RaftGroupId> {
+    let of_topic = |&(topic, partitions): &(TopicId, u32)| {
+        (0..partitions).map(move |number| RaftGroupId::new(topic, PartitionId(number)))
+    };
+    topics.iter().flat_map(of_topic).collect()
 }

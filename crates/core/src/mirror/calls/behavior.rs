@@ -111,7 +111,7 @@ async fn sample(
     let start = list_offsets(&mut connection, &[&at], Bound::LogStart).await?.remove(0)?;
     let mut differences = Vec::new();
     for from in [start, Offset(end.0.saturating_sub(1))].into_iter().filter(|_| start < end) {
-        let mut response = fetch(&mut connection, &[one_batch(&at, from)], 1).await?;
+        let mut response = fetch(&mut connection, None, &[one_batch(&at, from)], 1).await?;
         if let Fetched::Data(data) = response.partitions.remove(0)? {
             differences.extend(of_batch(&data.records.into_bytes()).map(str::to_owned));
         }

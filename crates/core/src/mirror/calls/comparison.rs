@@ -165,7 +165,8 @@ impl<'a> Comparison<'a> {
         let Link { core, source, .. } = self.link;
         let mut connection = source.connect(core, &self.at.address).await?;
         let mut response =
-            fetch(&mut connection, &[Wanted { at: &self.at, from, bytes_max }], bytes_max).await?;
+            fetch(&mut connection, None, &[Wanted { at: &self.at, from, bytes_max }], bytes_max)
+                .await?;
         source.release(connection);
         sleep(response.throttle).await;
         let data = match response.partitions.pop().expect("one partition was fetched")? {

@@ -2,18 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_proto::v1::{CreateMirrorRequest, CreateMirrorResponse};
+use futures_util::FutureExt;
+use tidelog_proto::v1::{CreateMirrorRequest, CreateMirrorResponse, RejoinedTopic};
 use tidelog_state::metadata::{MirrorChange, MirrorSettings};
-use tidelog_types::ErrorCode;
 use tidelog_types::inventory::Kind;
+use tidelog_types::{ErrorCode, FeatureLevel, plural};
 use tracing::info;
 
-use super::{begin, behavior, settings_from_proto};
+use super::adoption::Adoption;
+use super::existing::Existing;
+use super::{begin, behavior, names, settings_from_proto};
 use crate::auth::Operation;
+use crate::cluster::rejected;
 use crate::config::AuthorizationMode;
 use crate::mirror::link::Link;
 use crate::mirror::omissions::Omission;
-use crate::mirror::source::{Registry, failed};
+use crate::mirror::source::{Layout, Registry, failed};
+use crate::mirror::sync::selection::Selection;
 use crate::mirror::sync::{
     Pass, Run, Step, acls, failure, pattern, security, source_groups, subjects, topics,
 };
@@ -29,11 +34,15 @@ pub(crate) async fn create(
 ) -> Result<CreateMirrorResponse, Error> {
     let name = &request.name;
     let cluster = begin(session, name).await?;
-    let wire = request.settings.unwrap_or_default();
+    let wire = request.settings.clone().unwrap_or_default();
     let audit = (!request.validate_only)
         .then(|| Change::new("CreateMirror", "Mirror", name, format_args!("{wire:?}")));
     let mut settings = settings_from_proto(wire);
     check_settings(session, &settings)?;
+    if request.recopy || !settings.excluded_topics.is_empty() {
+        let what = "excluding topics or copying promoted ones again";
+        cluster.machine().require(FeatureLevel::REPORTS, what).map_err(rejected)?;
+    }
     let create = async {
         let existing = cluster.machine().mirrors().all().get(name).cloned();
         if let Some(existing) = existing {
@@ -45,16 +54,107 @@ pub(crate) async fn create(
                 return Err(Error::new(ErrorCode::DuplicateResource, message));
             }
         }
-        let link = Link::with_settings(&session.core, name, settings.clone()).await?;
-        let preview = preview(&link, request.validate_only).await?;
-        if !request.validate_only {
-            settings.source_cluster.clone_from(&preview.source_cluster_id);
-            link.change(MirrorChange::Put(settings)).await?;
-            info!(mirror = name, source = preview.source_cluster_id, "created a mirror");
+        let is_source_restored = request.replace && is_restored(session, name, &settings).await;
+        if is_source_restored {
+            settings.source_cluster.clear();
         }
-        Ok(preview)
+        let mut link = Link::with_settings(&session.core, name, settings).await?;
+        let layout = link.layout(None).await?;
+        link.settings.source_cluster.clone_from(&layout.cluster_id);
+        start(&link, &layout, &request, is_source_restored).boxed().await
     };
     session.audited(audit, create).await
+}
+
+/// Whether the source's file now leads to a cluster that was restored from the mirror's source.
+async fn is_restored(session: &Session, name: &str, settings: &MirrorSettings) -> bool {
+    let export = async {
+        let link = Link::with_settings(&session.core, name, MirrorSettings::default()).await?;
+        link.cluster
+            .machine()
+            .require(FeatureLevel::REPORTS, "a restored source")
+            .map_err(rejected)?;
+        link.export(Default::default()).await
+    };
+    // The preview reports a source that cannot be reached.
+    export.boxed().await.is_ok_and(|source| source.restored_from.contains(&settings.source_cluster))
+}
+
+async fn start(
+    link: &Link,
+    layout: &Layout,
+    request: &CreateMirrorRequest,
+    is_source_restored: bool,
+) -> Result<CreateMirrorResponse, Error> {
+    let run = Run::new(link, Step::Topics, Pass::Compare);
+    let selection = topics::plan(&run, layout).await?;
+    let mut response = preview(&run, layout, &selection, request.validate_only).await?;
+    let mut existing = Existing::find(link, layout, &selection, is_source_restored)?;
+    let promoted = if request.recopy { Vec::new() } else { std::mem::take(&mut existing.promoted) };
+    let promoted = names(&link.cluster.machine(), &promoted);
+    let mut adoption = existing.judge(link, layout).await?;
+    if !request.validate_only {
+        let copied = copied_topics(&selection, &adoption, request.recopy);
+        refuse_empty(&copied, &selection, &adoption, &promoted)?;
+        if existing.freeze(link).await? {
+            adoption = existing.judge(link, layout).await?;
+        }
+        link.change(MirrorChange::Put(adoption.settings.clone())).await?;
+        adoption.commit(link).await?;
+        info!(mirror = link.name, source = layout.cluster_id, "created a mirror");
+    }
+    response.topics = copied_topics(&selection, &adoption, request.recopy);
+    let partitions = response.topics.iter().map(|name| layout.topics[name].partitions.len() as u32);
+    response.partitions = partitions.sum();
+    let judged = BTreeSet::from_iter(adoption.topics.iter().map(|topic| topic.name.as_str()));
+    let is_judged = |omission: &Omission| {
+        omission.topic_left_behind().is_some_and(|name| judged.contains(name))
+    };
+    let notes = run.found().into_iter().filter(|omission| !is_judged(omission));
+    response.notes.splice(..0, notes.map(|omission| omission.text()));
+    response.notes.extend(promoted.first().map(|first| promoted_note(first, promoted.len())));
+    response.notes.extend(adoption.warnings);
+    response.existing = adoption.topics;
+    Ok(response)
+}
+
+/// The names of the topics that the mirror will copy, in order.
+fn copied_topics(selection: &Selection, adoption: &Adoption, recopies: bool) -> Vec<String> {
+    let mut names = BTreeSet::from_iter(selection.planned.iter().map(|topic| &topic.name));
+    for topic in &adoption.topics {
+        if recopies || topic.refusal.is_empty() {
+            names.insert(&topic.name);
+        } else {
+            names.remove(&topic.name);
+        }
+    }
+    names.into_iter().cloned().collect()
+}
+
+/// Fails if topics of this cluster keep the mirror from copying any.
+fn refuse_empty(
+    copied: &[String],
+    selection: &Selection,
+    adoption: &Adoption,
+    promoted: &[String],
+) -> Result<(), Error> {
+    let refused = adoption.topics.first().map(|RejoinedTopic { name, refusal, .. }| {
+        format!("topic {name} has diverged, because {refusal}: pass --recopy to copy it again")
+    });
+    let promoted = promoted.first().map(|first| promoted_note(first, promoted.len()));
+    let blocked =
+        selection.blocked.values().next().map(|reason| format!("{reason}: delete it here"));
+    let Some(reason) = refused.or(promoted).or(blocked).filter(|_| copied.is_empty()) else {
+        return Ok(());
+    };
+    Err(Error::new(ErrorCode::ConditionFailed, format!("the mirror would copy no topic; {reason}")))
+}
+
+fn promoted_note(first: &str, count: usize) -> String {
+    format!(
+        "this cluster has promoted {} such as {first}: if that was a test, pass --recopy to copy them again",
+        plural(count as u64, "topic")
+    )
 }
 
 pub(super) fn check_settings(session: &Session, settings: &MirrorSettings) -> Result<(), Error> {
@@ -68,33 +168,37 @@ pub(super) fn check_settings(session: &Session, settings: &MirrorSettings) -> Re
     if settings.topics.is_empty() {
         return Err(invalid("the pattern for topics is empty: use .* for all topics"));
     }
-    for (what, text) in [("topics", &settings.topics), ("groups", &settings.groups)] {
+    for (what, text) in [
+        ("topics", &settings.topics),
+        ("excluded topics", &settings.excluded_topics),
+        ("groups", &settings.groups),
+    ] {
         at_most(text.len(), PATTERN_BYTES_MAX, "bytes in a pattern")?;
         pattern(what, text)?;
     }
     Ok(())
 }
 
-async fn preview(link: &Link, is_dry_run: bool) -> Result<CreateMirrorResponse, Error> {
-    let layout = link.layout(None).await?;
-    let run = Run::new(link, Step::Topics, Pass::Compare);
+/// Reads everything but the topics.
+async fn preview(
+    run: &Run<'_>,
+    layout: &Layout,
+    selection: &Selection,
+    is_dry_run: bool,
+) -> Result<CreateMirrorResponse, Error> {
+    let link = run.link;
     let mut preview =
         CreateMirrorResponse { source_cluster_id: layout.cluster_id.clone(), ..Default::default() };
-    for topic in topics::plan(&run, &layout).await? {
-        preview.partitions += topic.partitions;
-        preview.topics.push(topic.name);
-    }
-    preview.topics.sort();
     // This also tries the address of every broker.
-    let groups = source_groups::list(&run, Kind::GroupOffsets, &layout).await;
+    let groups = source_groups::list(run, Kind::GroupOffsets, layout).await;
     let pattern = pattern("groups", &link.settings.groups)?;
     preview.groups = groups.into_keys().filter(|id| pattern.is_match(id)).collect();
     if link.settings.copies_schemas {
         let mut registry = Registry::of(&link.core, &link.source).await?;
-        preview.subjects = subjects::list(&run, &mut registry).await?.len() as u32;
+        preview.subjects = subjects::list(run, &mut registry).await?.len() as u32;
     }
     let acls =
-        if link.settings.copies_acls { acls::read(&run, &layout).await? } else { BTreeSet::new() };
+        if link.settings.copies_acls { acls::read(run, layout).await? } else { BTreeSet::new() };
     let copied = security::users(link).await?.unwrap_or_default();
     let machine = link.cluster.machine();
     let named =
@@ -103,13 +207,12 @@ async fn preview(link: &Link, is_dry_run: bool) -> Result<CreateMirrorResponse, 
         |name: &&str| *name != "*" && machine.security().user(name).or(copied.user(name)).is_none();
     preview.users_to_create = named.into_iter().filter(is_missing).map(str::to_owned).collect();
     preview.acls = acls.len() as u32;
-    let found = run.found();
-    if let Some(problem) = failure(&found, &[]) {
+    if let Some(problem) = failure(&run.found(), &[]) {
         return Err(failed(problem));
     }
-    preview.notes = found.iter().map(Omission::text).collect();
     if is_dry_run && !link.is_native() {
-        preview.notes.extend(Box::pin(behavior::notes(link, &layout, &preview.topics)).await?);
+        let topics = Vec::from_iter(selection.planned.iter().map(|topic| topic.name.clone()));
+        preview.notes = Box::pin(behavior::notes(link, layout, &topics)).await?;
     }
     Ok(preview)
 }

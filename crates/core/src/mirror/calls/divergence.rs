@@ -1,4 +1,5 @@
-//! Decides whether a former source's topic can follow its promoted copy.
+//! Decides whether a former source's topic can follow its promoted copy. `existing` describes any other
+//! topic of a source as such a copy.
 //!
 //! It can if both agree up to the end of the copy, and it ends at or before the first offset that the promoted
 //! cluster has given to its own producers. Records inside the failover gap then exist only here.
@@ -7,6 +8,7 @@ use futures_util::FutureExt;
 use tidelog_kafka::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
 use tidelog_proto::v1::{
     MirrorPartition, MirrorTopic, OffsetRange, RejoinedTopic, VerifyMirrorRequest,
+    VerifyMirrorResponse,
 };
 use tidelog_state::metadata::Machine;
 use tidelog_types::TopicId;
@@ -24,31 +26,70 @@ pub(super) struct Pair<'a> {
     pub(super) configs: &'a [SourceConfig],
 }
 
+/// Whether a topic can follow.
+#[derive(Debug)]
+pub(super) struct Verdict {
+    pub(super) topic: RejoinedTopic,
+    /// Whether its records up to the end of the copy match the source's.
+    pub(super) shares_history: bool,
+}
+
 /// Refuses a topic that may share no record with the source's.
-pub(super) fn unrelated(local: &MirrorTopic, refusal: String) -> RejoinedTopic {
+pub(super) fn unrelated(local: &MirrorTopic, refusal: String) -> Verdict {
     let uncopied = local.partitions.iter().map(|partition| records_from(partition, 0)).collect();
-    RejoinedTopic { name: local.name.clone(), refusal, uncopied }
+    let topic = RejoinedTopic { name: local.name.clone(), refusal, uncopied };
+    Verdict { topic, shares_history: false }
 }
 
 impl Pair<'_> {
-    pub(super) async fn judge(self, link: &Link) -> Result<RejoinedTopic, Error> {
+    pub(super) async fn judge(self, link: &Link) -> Result<Verdict, Error> {
+        if link.copies(self.id) {
+            return Ok(self.verdict(None));
+        }
+        for partition in &self.local.partitions {
+            let end = self.handover(partition).map_or(0, |handover| handover.start);
+            let proof =
+                compare(link, self.local, partition, &self.copy.topic_id, end, false).await?;
+            if !proof.difference.is_empty() {
+                return Ok(another_history(self.local, partition, &proof.difference));
+            }
+        }
+        Ok(self.judge_shared(link))
+    }
+
+    /// Judges a topic whose records up to the end of the copy are known to match.
+    pub(super) fn judge_shared(self, link: &Link) -> Verdict {
+        self.verdict(
+            self.offset_conflict().or_else(|| self.state_conflict(&link.cluster.machine())),
+        )
+    }
+
+    /// For each partition, the end of the records that both topics have.
+    pub(super) fn shared_ends(self) -> Vec<i64> {
+        let end = |partition: &MirrorPartition| {
+            let copied = self.handover(partition).map_or(0, |handover| handover.start);
+            copied.min(partition.log.unwrap_or_default().end)
+        };
+        self.local.partitions.iter().map(end).collect()
+    }
+
+    /// How long ago the two topics were last equal.
+    pub(super) fn apart_ms(self) -> Option<u64> {
+        self.copy.partitions.iter().filter_map(|partition| partition.lag_ms).max()
+    }
+
+    fn verdict(self, refusal: Option<String>) -> Verdict {
         let name = self.local.name.clone();
         let mut uncopied =
             Vec::from_iter(self.local.partitions.iter().map(|partition| self.uncopied(partition)));
-        if link.copies(self.id) {
-            return Ok(RejoinedTopic { name, refusal: String::new(), uncopied });
-        } else if let Some(difference) = self.compare_histories(link).await? {
-            return Ok(unrelated(self.local, difference));
-        }
-        let refusal =
-            self.offset_conflict().or_else(|| self.state_conflict(&link.cluster.machine()));
         for (range, partition) in uncopied.iter_mut().zip(&self.local.partitions) {
             // A new copy would lack the older records too.
             if refusal.is_some() && self.history_end(partition) > 0 {
                 *range = records_from(partition, 0);
             }
         }
-        Ok(RejoinedTopic { name, refusal: refusal.unwrap_or_default(), uncopied })
+        let topic = RejoinedTopic { name, refusal: refusal.unwrap_or_default(), uncopied };
+        Verdict { topic, shares_history: true }
     }
 
     /// For each partition, the end of the records that only this cluster has, if any partition has some.
@@ -89,42 +130,15 @@ impl Pair<'_> {
         self.copy.partitions.get(partition.partition as usize)?.handover
     }
 
-    /// The local log may come from older disks or a backup, and have taken other records since.
-    async fn compare_histories(self, link: &Link) -> Result<Option<String>, Error> {
-        let session = link.core.own_session();
-        for partition in &self.local.partitions {
-            let Some(handover) = self.handover(partition).filter(|handover| handover.start > 0)
-            else {
-                continue;
-            };
-            let request = VerifyMirrorRequest {
-                name: link.name.clone(),
-                topic: self.local.name.clone(),
-                partition: partition.partition,
-                offsets: Some(OffsetRange { start: 0, end: handover.start }),
-                promoted_topic_id: self.copy.topic_id.clone(),
-                ..Default::default()
-            };
-            let difference = verify(&session, request).boxed().await?.difference;
-            if !difference.is_empty() {
-                return Ok(Some(format!(
-                    "partition {} has another history: {difference}",
-                    partition.partition
-                )));
-            }
-        }
-        Ok(None)
-    }
-
     fn offset_conflict(self) -> Option<String> {
         self.local.partitions.iter().find_map(|partition| {
             let number = partition.partition;
             let end = partition.log.unwrap_or_default().end;
             let uncopied = self.uncopied(partition);
             match self.handover(partition) {
-                None => Some(format!("the promoted topic has no partition {number}")),
-                Some(OffsetRange { end: first, .. }) if end > first => Some(format!("partition {number} ends at offset {end}, but the promoted topic has its own records from offset {first} on")),
-                Some(_) => (uncopied.start < self.history_end(partition)).then(|| "the promoted topic's log start has passed records that were never copied".to_owned()),
+                None => Some(format!("the source's topic has no partition {number}")),
+                Some(OffsetRange { end: first, .. }) if end > first => Some(format!("partition {number} ends at offset {end}, but the source's topic has its own records from offset {first} on")),
+                Some(_) => (uncopied.start < self.history_end(partition)).then(|| "the source's log start has passed records that were never copied".to_owned()),
             }
         })
     }
@@ -172,10 +186,41 @@ impl Pair<'_> {
                 ));
             }
         }
-        let apart_ms =
-            self.copy.partitions.iter().filter_map(|partition| partition.lag_ms).max()?;
-        (u128::from(apart_ms) > tombstone_retention?).then(|| "the clusters were apart for longer than delete.retention.ms, so it may miss a tombstone".to_owned())
+        (u128::from(self.apart_ms()?) > tombstone_retention?).then(|| "the clusters were apart for longer than delete.retention.ms, so it may miss a tombstone".to_owned())
     }
+}
+
+/// Compares the last records of a partition below `end` with those of the source's topic `source_id`. The
+/// local log may come from older disks or a backup, and have taken other records since.
+pub(super) async fn compare(
+    link: &Link,
+    local: &MirrorTopic,
+    partition: &MirrorPartition,
+    source_id: &str,
+    end: i64,
+    proves_copies: bool,
+) -> Result<VerifyMirrorResponse, Error> {
+    if end <= 0 {
+        return Ok(VerifyMirrorResponse::default());
+    }
+    let request = VerifyMirrorRequest {
+        name: link.name.clone(),
+        topic: local.name.clone(),
+        partition: partition.partition,
+        offsets: Some(OffsetRange { start: 0, end }),
+        promoted_topic_id: source_id.to_owned(),
+        proves_copies,
+        ..Default::default()
+    };
+    verify(&link.core.own_session(), request).boxed().await
+}
+
+pub(super) fn another_history(
+    local: &MirrorTopic,
+    partition: &MirrorPartition,
+    how: &str,
+) -> Verdict {
+    unrelated(local, format!("partition {} has another history: {how}", partition.partition))
 }
 
 fn records_from(partition: &MirrorPartition, start: i64) -> OffsetRange {

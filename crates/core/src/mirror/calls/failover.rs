@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
-use tidelog_state::metadata::{Machine, MirrorChange};
+use tidelog_state::metadata::{Machine, MirrorChange, MoveReport};
 use tidelog_types::{FeatureLevel, TopicId};
 use tracing::warn;
 
 use super::gap_crossing::move_groups;
-use super::{names, select};
+use super::{names, report, select};
 use crate::cluster::{Cluster, rejected};
 use crate::mirror::link::{self, find};
 use crate::mirror::omissions::{self, Omission};
 use crate::mirror::sync::rewinds;
 use crate::mirror::{ledger, status};
+use crate::move_reports::to_proto;
 use crate::{Core, Error, invalid, limits};
 
 pub(super) async fn fail_over(
@@ -36,18 +37,20 @@ pub(super) async fn fail_over(
     }
     let mirror = find(&machine, name)?;
     let topics = status::survey(core, cluster, "", &ids).await.topics;
-    let mut warnings = Vec::from_iter(topics.iter().flat_map(losses));
+    let mut warnings = Vec::from_iter(topics.iter().flat_map(report::losses));
+    let mut report = report::of_topics(core, cluster, request, &topics);
     warnings.extend(unrewound_queues(&machine, &ids, &topics));
     if request.validate_only {
         if !ids.is_empty() && ids.iter().all(|id| machine.mirrors().copying(*id).is_none()) {
             warnings.push("these topics are already promoted, and skip no further offsets".into());
         }
         warnings.extend(
-            rewind_groups(core, cluster, request, &topics)
+            rewind_groups(core, cluster, request, &topics, &mut report)
                 .await
                 .unwrap_or_else(|error| vec![error.message]),
         );
-        return Ok(PromoteMirrorResponse { topics, warnings, ..Default::default() });
+        let report = Some(to_proto(&report::publish(cluster, request, &ids, report).await?));
+        return Ok(PromoteMirrorResponse { topics, warnings, report, ..Default::default() });
     }
     if !mirror.is_finished {
         omissions::require_consent(
@@ -57,12 +60,14 @@ pub(super) async fn fail_over(
         link::change(cluster, name, MirrorChange::Promote { topics: ids.clone(), gap }).await?;
         warn!(mirror = name, topics = ?names(&machine, &ids), gap, "promoted mirror topics without their source");
     }
+    // The leaders forget the exact time of their last fetch with the promotion.
+    report = report::publish(cluster, request, &ids, report).await?;
     let (topics, mut waiting_for) = status::settle(core, cluster, &ids).await;
     if select(&cluster.machine(), name, &request.topics)? != ids {
         waiting_for = "the mirror has a new topic".to_owned();
     }
     if waiting_for.is_empty() {
-        match rewind_groups(core, cluster, request, &topics).await {
+        match rewind_groups(core, cluster, request, &topics, &mut report).await {
             Ok(rewound) => warnings.extend(rewound),
             Err(error) if request.rewind_groups => waiting_for = error.message,
             Err(error) => warnings.push(error.message),
@@ -76,24 +81,8 @@ pub(super) async fn fail_over(
             error.message
         ));
     }
-    Ok(PromoteMirrorResponse { waiting_for, topics, warnings, ..Default::default() })
-}
-
-/// What a copy lacks besides its lag.
-fn losses(topic: &MirrorTopic) -> impl Iterator<Item = String> {
-    let name = &topic.name;
-    let stopped = (topic.state == status::STOPPED)
-        .then(|| format!("the copy of topic {name} had stopped in {}", topic.problem));
-    let lost = topic.partitions.iter().filter_map(move |partition| {
-        let lost = partition.lost?;
-        Some(format!(
-            "{name}/{} lacks offsets {} to {}, which the source deleted before they were copied",
-            partition.partition,
-            lost.start,
-            lost.end - 1
-        ))
-    });
-    stopped.into_iter().chain(lost)
+    let report = Some(to_proto(&report::publish(cluster, request, &ids, report).await?));
+    Ok(PromoteMirrorResponse { waiting_for, topics, warnings, report, ..Default::default() })
 }
 
 /// A warning if a queue may have finished records whose output has not arrived.
@@ -111,15 +100,20 @@ async fn rewind_groups(
     cluster: &Cluster,
     request: &PromoteMirrorRequest,
     topics: &[MirrorTopic],
+    report: &mut MoveReport,
 ) -> Result<Vec<String>, Error> {
-    let ledger = ledger::read(core, cluster, &request.name);
+    let safe = rewinds::recorded(&ledger::read(core, cluster, &request.name));
     let ahead =
-        rewinds::rewind(core, &ledger, topics, request.validate_only || !request.rewind_groups)
-            .await;
+        rewinds::rewind(core, &safe, topics, request.validate_only || !request.rewind_groups).await;
     let ahead = ahead.map_err(|error| Error {
         message: format!("cannot check which groups need a rewind: {}", error.message),
         ..error
     })?;
+    for (id, obstacle) in &ahead {
+        let is_rewound = request.rewind_groups && obstacle.is_empty();
+        let groups = if is_rewound { &mut report.groups_rewound } else { &mut report.groups_ahead };
+        groups.insert(id.clone());
+    }
     let line = |(id, obstacle): (String, String)| match request.rewind_groups {
         _ if !obstacle.is_empty() => format!(
             "group {id} may skip input whose output has not arrived, and cannot be rewound: {obstacle}"
@@ -130,24 +124,4 @@ async fn rewind_groups(
         ),
     };
     Ok(ahead.into_iter().map(line).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use tidelog_proto::v1::MirrorPartition;
-
-    use super::*;
-    use crate::mirror::samples::{partition, range, topic};
-
-    #[test]
-    fn a_failover_names_a_stopped_copy_and_each_range_that_was_never_copied() {
-        let lossy = MirrorPartition { lost: Some(range(10..20)), ..partition(0..100) };
-        let mut topic = topic([partition(0..100), lossy]);
-        let lost =
-            "orders/1 lacks offsets 10 to 19, which the source deleted before they were copied";
-        assert_eq!(Vec::from_iter(losses(&topic)), [lost]);
-        (topic.state, topic.problem) = (status::STOPPED.into(), "partition 0".into());
-        let stopped = "the copy of topic orders had stopped in partition 0";
-        assert_eq!(Vec::from_iter(losses(&topic)), [stopped, lost]);
-    }
 }

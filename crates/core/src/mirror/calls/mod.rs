@@ -1,9 +1,11 @@
 //! The calls of `MirrorService`. `mirror.proto` documents them.
 
+mod adoption;
 mod behavior;
 mod comparison;
 mod create;
 mod divergence;
+mod existing;
 mod failover;
 mod gap_crossing;
 mod inheritance;
@@ -11,6 +13,7 @@ mod pairing;
 mod promote;
 mod readiness;
 mod rejoin;
+mod report;
 mod source_side;
 mod verify;
 
@@ -67,6 +70,7 @@ pub(crate) async fn describe(
             settings: Some(settings_to_proto(&mirror.settings)),
             source_cluster_id: mirror.settings.source_cluster.clone(),
             state: state.to_owned(),
+            reports: report::stored(&machine, name),
             ..found
         });
     }
@@ -199,12 +203,14 @@ fn settings_to_proto(settings: &MirrorSettings) -> v1::MirrorSettings {
         acls: settings.copies_acls,
         users: settings.copies_users,
         own_retention: settings.has_own_retention,
+        excluded_topics: settings.excluded_topics.clone(),
     }
 }
 
 fn settings_from_proto(wire: v1::MirrorSettings) -> MirrorSettings {
     let mut settings = MirrorSettings::default();
     settings.topics = wire.topics;
+    settings.excluded_topics = wire.excluded_topics;
     settings.groups = wire.groups;
     settings.copies_schemas = wire.schemas;
     settings.copies_acls = wire.acls;

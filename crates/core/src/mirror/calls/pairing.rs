@@ -13,7 +13,7 @@ use crate::mirror::link::{Link, find};
 use crate::mirror::source::{Layout, failed};
 use crate::mirror::status::{PROMOTED, PROMOTING, READ_ONLY};
 use crate::mirror::sync::pattern;
-use crate::mirror::sync::topics::namesake_note;
+use crate::mirror::sync::selection::{TopicFilter, namesake_note};
 
 #[derive(Debug, Default)]
 pub(super) struct Pairing<'a> {
@@ -59,7 +59,9 @@ impl<'a> Pairing<'a> {
         let patterns = pairing
             .mirrors
             .iter()
-            .map(|mirror| pattern("topics", &mirror.settings.clone().unwrap_or_default().topics))
+            .map(|mirror| {
+                TopicFilter::new(&settings_from_proto(mirror.settings.clone().unwrap_or_default()))
+            })
             .collect::<Result<Vec<_>, _>>()?;
         for topic in machine
             .live_topics()
@@ -132,6 +134,15 @@ impl<'a> Pairing<'a> {
                 ));
             }
         }
+        let excluded = pattern("excluded topics", &settings.excluded_topics)?;
+        // A copy that is older than the exclusion could not be created again.
+        if names.iter().any(|name| excluded.is_match(name)) {
+            self.left_behind.push(format!(
+                "mirror {} excludes no topics, because it follows one that matches {:.200}",
+                link.name, settings.excluded_topics
+            ));
+            settings.excluded_topics.clear();
+        }
         let pattern = pattern("topics", &settings.topics)?;
         let mut alternatives = Vec::from_iter(
             names.into_iter().filter(|name| !pattern.is_match(name)).map(regex_lite::escape),
@@ -168,13 +179,16 @@ impl<'a> Pairing<'a> {
         let reasons =
             String::from_iter(self.left_behind.iter().map(|reason| format!("; {reason}")));
         Err(failed(format!(
-            "no mirror of the source has a promoted, writable copy of {what}{reasons}; run this on the cluster that the clients have left, and if the other one has deleted its mirror, export what you need from the topics here, delete them, and create a mirror"
+            "no mirror of the source has a promoted, writable copy of {what}{reasons}; run this on the cluster that the clients have left, and if the other one has deleted its mirror, make the topics here read-only and create a mirror"
         )))
     }
 }
 
 /// Makes a mirror copy all that `theirs` did. A running one also keeps what it copies now.
 fn inherit(own: &mut MirrorSettings, theirs: MirrorSettings, is_running: bool) {
+    if !is_running {
+        own.excluded_topics = theirs.excluded_topics;
+    }
     for (own, theirs) in [(&mut own.topics, theirs.topics), (&mut own.groups, theirs.groups)] {
         let is_included = *own == theirs
             || theirs.is_empty()

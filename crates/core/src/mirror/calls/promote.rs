@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::failover::fail_over;
 use super::readiness::compare;
-use super::{audit, begin, check_consent, names, select};
+use super::{audit, begin, check_consent, names, report, select};
 use crate::cluster::Cluster;
 use crate::cluster::route::{Policy, Repeat, is_temporary};
 use crate::mirror::ledger;
@@ -25,7 +25,7 @@ use crate::mirror::omissions::{self, Omission};
 use crate::mirror::source::failed;
 use crate::mirror::status::{self, STOPPED};
 use crate::mirror::sync::{Job, Pass, failure};
-use crate::{Core, Error, Session, invalid};
+use crate::{Core, Error, Session, invalid, move_reports};
 
 /// How long the end of a source's log must stand still, if the source cannot be made read-only.
 const QUIET_MS: u64 = 10_000;
@@ -127,7 +127,9 @@ async fn promote_planned(
     request: &PromoteMirrorRequest,
 ) -> Result<PromoteMirrorResponse, Error> {
     let mut response = PromoteMirrorResponse::default();
-    if !unpromoted(cluster, request)?.is_empty() {
+    let began = core.now();
+    let promotes = !unpromoted(cluster, request)?.is_empty();
+    if promotes {
         let link = Link::open(core, &request.name).await?;
         response.waiting_for = advance(&link, request).await?.unwrap_or_default();
     }
@@ -136,6 +138,10 @@ async fn promote_planned(
         return Err(invalid(format!("mirror {} has no topics", request.name)));
     } else if response.waiting_for.is_empty() {
         (response.topics, response.waiting_for) = status::settle(core, cluster, &all).await;
+        let mut report = report::of_topics(core, cluster, request, &response.topics);
+        report.complete_to = promotes.then_some(began);
+        report = report::publish(cluster, request, &all, report).await?;
+        response.report = Some(move_reports::to_proto(&report));
     } else {
         response.topics = status::survey(core, cluster, "", &all).await.topics;
     }
@@ -167,11 +173,12 @@ async fn advance(link: &Link, request: &PromoteMirrorRequest) -> Result<Option<S
         return Ok(Some(waiting_for));
     }
     let topics = unpromoted(cluster, request)?;
-    if let Some(waiting_for) = deleted_topic(link, &topics).await? {
+    let originals = with_originals(link, &topics).await;
+    if let Some(waiting_for) = deleted_topic(link, &originals).await? {
         return Ok(Some(waiting_for));
     }
     if let Some(waiting_for) =
-        freeze_source(link, &topics).await?.or(obstacle(link, &topics).await?)
+        freeze_source(link, &originals).await?.or(obstacle(link, &topics).await?)
     {
         return Ok(Some(waiting_for));
     }
@@ -204,6 +211,13 @@ async fn copy_all(
     Ok(progress.map_or_else(|error| Some(error.message), |found| failure(&found, &request.topics)))
 }
 
+/// Leaves out the copies whose originals were deleted. Those are promoted as they are.
+async fn with_originals(link: &Link, topics: &[TopicId]) -> Vec<TopicId> {
+    let topics = status::survey(&link.core, &link.cluster, "", topics).await.topics;
+    let kept = topics.iter().filter(|topic| !status::is_deleted(topic));
+    kept.flat_map(|topic| topic.topic_id.parse()).collect()
+}
+
 /// Names a topic that the source seems to have deleted. Its copy stops if that is true.
 async fn deleted_topic(link: &Link, topics: &[TopicId]) -> Result<Option<String>, Error> {
     let machine = link.cluster.machine();
@@ -218,12 +232,15 @@ async fn deleted_topic(link: &Link, topics: &[TopicId]) -> Result<Option<String>
 }
 
 async fn freeze_source(link: &Link, topics: &[TopicId]) -> Result<Option<String>, Error> {
-    let Ok(native) = link.source.native() else { return Ok(None) };
+    let Some(native) = link.source.native().ok().filter(|_| !topics.is_empty()) else {
+        return Ok(None);
+    };
     let topics = names(&link.cluster.machine(), topics);
     let request = SetTopicModeRequest {
         topics,
         read_only: true,
         cluster_id: link.settings.source_cluster.clone(),
+        promoted_by: link.cluster.id.clone(),
     };
     let waiting_for = native.call(&request).await?.waiting_for;
     Ok((!waiting_for.is_empty()).then(|| failed(format!("at the source, {waiting_for}")).message))
@@ -231,7 +248,8 @@ async fn freeze_source(link: &Link, topics: &[TopicId]) -> Result<Option<String>
 
 /// Returns why the copies of `topics` are not complete, if so. Fails if waiting cannot help.
 async fn obstacle(link: &Link, topics: &[TopicId]) -> Result<Option<String>, Error> {
-    let topics = status::survey(&link.core, &link.cluster, "", topics).await.topics;
+    let mut topics = status::survey(&link.core, &link.cluster, "", topics).await.topics;
+    topics.retain(|topic| !status::is_deleted(topic));
     if let Some(MirrorTopic { name, problem, .. }) =
         topics.iter().find(|topic| topic.state == STOPPED)
     {

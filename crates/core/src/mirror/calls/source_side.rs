@@ -1,12 +1,14 @@
 //! The calls that a Tidelog cluster serves as the source of a mirror or of `topic copy`.
 
 use tidelog_proto::v1;
-use tidelog_state::metadata::Command;
-use tidelog_types::ErrorCode;
+use tidelog_state::metadata::{Command, Machine, Topic};
+use tidelog_state::partition::WriteMode;
+use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
 use tracing::info;
 
 use crate::auth::{Operation, Resource};
 use crate::mirror::link::{find, propose};
+use crate::mirror::source::one_line;
 use crate::mirror::{ledger, status};
 use crate::queues::calls::mirrored::Topology;
 use crate::request::at_most;
@@ -14,11 +16,14 @@ use crate::security::audit::changes::Change;
 use crate::topics::changes::find_topic;
 use crate::{Error, Session, invalid};
 
+const CLUSTER_ID_BYTES_MAX: usize = 64;
+
 pub(crate) async fn set_topic_mode(
     session: &Session,
     request: v1::SetTopicModeRequest,
 ) -> Result<v1::SetTopicModeResponse, Error> {
-    let v1::SetTopicModeRequest { topics, read_only, cluster_id } = request;
+    let v1::SetTopicModeRequest { topics, read_only, cluster_id, promoted_by } = request;
+    at_most(promoted_by.len(), CLUSTER_ID_BYTES_MAX, "bytes in a cluster id")?;
     at_most(topics.len(), tidelog_state::metadata::TOPICS_MAX, "topics")?;
     topics
         .iter()
@@ -40,9 +45,11 @@ pub(crate) async fn set_topic_mode(
             .map(|name| Ok(find_topic(&machine, name)?.id))
             .collect::<Result<std::collections::BTreeSet<_>, Error>>()?;
         let ids = Vec::from_iter(ids);
-        propose(&cluster, &Command::SetReadOnly { topics: ids.clone(), is_read_only: read_only })
-            .await
-            .map(|()| ids)
+        let command = match read_only {
+            true => freezing(&machine, ids.clone(), &promoted_by),
+            false => Command::SetReadOnly { topics: ids.clone(), is_read_only: false },
+        };
+        propose(&cluster, &command).await.map(|()| ids)
     };
     let changes =
         Vec::from_iter(topics.iter().map(|topic| {
@@ -53,6 +60,33 @@ pub(crate) async fn set_topic_mode(
     Ok(v1::SetTopicModeResponse {
         waiting_for: status::settle(&session.core, &cluster, &ids).await.1,
     })
+}
+
+/// The command that makes topics read-only, for the cluster `promoted_by` unless that is empty.
+pub(super) fn freezing(machine: &Machine, topics: Vec<TopicId>, promoted_by: &str) -> Command {
+    if promoted_by.is_empty() || machine.feature_level() < FeatureLevel::REPORTS {
+        return Command::SetReadOnly { topics, is_read_only: true };
+    }
+    Command::FreezeForPromotion { topics, cluster: one_line(promoted_by) }
+}
+
+/// The topics that are not writable. Below the level `REPORTS`, a read-only topic may be so for the promotion
+/// of the cluster that asks, which must not keep it read-only.
+fn modes(session: &Session, machine: &Machine) -> Vec<v1::ExportedMode> {
+    let mode_of = |topic: &Topic| {
+        let mode = machine.mirrors().mode(topic.id)?;
+        let copy_of = match mode.mode {
+            WriteMode::Mirror => TopicId(mode.source_id).to_string(),
+            WriteMode::ReadOnly if machine.feature_level() >= FeatureLevel::REPORTS => {
+                String::new()
+            }
+            _ => return None,
+        };
+        let promoted_by = mode.promoted_by.clone();
+        Some(v1::ExportedMode { topic: topic.name.to_string(), copy_of, promoted_by })
+    };
+    let modes = machine.live_topics().filter_map(mode_of);
+    modes.filter(|mode| session.may_describe(Resource::Topic(&mode.topic))).collect()
 }
 
 pub(crate) async fn export(
@@ -73,6 +107,16 @@ pub(crate) async fn export(
     // With stale tables, the mirror would restore a revoked token.
     cluster.refresh().await?;
     let machine = cluster.machine();
+    at_most(request.status_of.len(), tidelog_state::metadata::TOPICS_MAX, "topics")?;
+    let wanted =
+        request.status_of.iter().filter(|name| session.may_describe(Resource::Topic(name)));
+    let wanted = Vec::from_iter(wanted.filter_map(|name| Some(machine.topic_by_name(name)?.id)));
+    let statuses = match wanted[..] {
+        [] => Vec::new(),
+        _ => status::survey(&session.core, &cluster, "", &wanted).await.topics,
+    };
+    let predecessors = machine.tiering().restored_from().into_iter();
+    let predecessors = predecessors.chain(machine.tiering().taken_over().iter().copied());
     let queues = machine.queues().all().filter(|queue| queue.owner.is_none()).filter_map(|queue| {
         let topic = machine.topic(queue.topic)?.name.to_string();
         let name = v1::QueueName {
@@ -98,6 +142,9 @@ pub(crate) async fn export(
         .filter_map(|(name, subject)| subject.versions.is_empty().then_some(name))
         .filter(|name| session.may_describe(crate::schemas::resource(name)));
     Ok(v1::ExportToMirrorResponse {
+        modes: modes(session, &machine),
+        statuses,
+        restored_from: predecessors.map(|id| id.to_string()).collect(),
         temporary_topics: temporary_topics.collect(),
         cluster_id: cluster.id.clone(),
         users: if request.users {

@@ -62,8 +62,12 @@ async fn on_leader(
         let TopicId(id) =
             request.promoted_topic_id.parse().map_err(|_| invalid("malformed topic id"))?;
         let link = Link::with_settings(&session.core, &request.name, Default::default()).await?;
-        // The records that this cluster has copied from that topic need no proof.
-        let proven = if id == source_id { writes.handover.end } else { Offset::ZERO };
+        // The records that this cluster has copied from that topic need no proof, unless it was restored.
+        let proven = if id == source_id && !request.proves_copies {
+            writes.handover.end
+        } else {
+            Offset::ZERO
+        };
         let layout = link.layout(Some(vec![request.topic.clone()])).await?;
         let comparison = Comparison::new(&link, &layout, &partition, id, request)?;
         return prove(
@@ -75,7 +79,11 @@ async fn on_leader(
     let link = Link::open(&session.core, &request.name).await?;
     let layout = link.layout(Some(vec![request.topic.clone()])).await?;
     if let Some(reason) = layout.why_gone(&request.topic, source_id) {
-        return Ok(VerifyMirrorResponse { difference: reason.to_owned(), ..Default::default() });
+        // A deleted topic has no record that the copy could lack.
+        let is_recreated = !layout.topics[&request.topic].partitions.is_empty();
+        let difference = if is_recreated { reason.to_owned() } else { String::new() };
+        let next_offset = wanted.end.to_wire();
+        return Ok(VerifyMirrorResponse { difference, next_offset, ..Default::default() });
     }
     let source_partitions =
         layout.topics.get(&request.topic).map_or(0, |topic| topic.partitions.len());

@@ -13,7 +13,8 @@ use super::policies;
 use super::round::{Round, in_time};
 use crate::cluster::Cluster;
 use crate::mirror::link::Link;
-use crate::mirror::source::{Connection, Layout, Located};
+use crate::mirror::seeds::LocalSeed;
+use crate::mirror::source::{Connection, FetchSession, Layout, Located};
 use crate::partition::{Need, Serving, serving};
 use crate::{Core, Error, limits};
 
@@ -37,7 +38,7 @@ struct Copier {
     idle: Vec<Cursor>,
     /// The source's brokers that have a round in progress.
     busy: BTreeSet<String>,
-    connections: BTreeMap<String, Connection>,
+    connections: BTreeMap<String, (Connection, FetchSession)>,
     view: Option<View>,
     /// When the view was last read. `None` while a task reads it.
     viewed_at: Option<Instant>,
@@ -47,7 +48,8 @@ struct Copier {
 
 enum Done {
     Round(Round),
-    Denial(Box<Cursor>),
+    /// A step of one cursor, which needs no connection.
+    Step(Box<Cursor>),
     View(View),
 }
 
@@ -135,7 +137,7 @@ impl Copier {
                     round.cursors.iter().any(|(cursor, _)| cursor.confirmed_by.is_none());
                 self.idle.extend(round.cursors.into_iter().map(|(cursor, _)| cursor));
             }
-            Done::Denial(cursor) => self.idle.push(*cursor),
+            Done::Step(cursor) => self.idle.push(*cursor),
             Done::View(view) => {
                 let same = view.as_ref().ok().filter(|(link, _)| self.uses_source_of(link));
                 self.connections.retain(|address, _| {
@@ -193,6 +195,11 @@ impl Copier {
                     self.tasks.spawn(deny(Arc::clone(link), cursor, reason));
                     return None;
                 }
+                if let Some(seed) = cursor.seed(link) {
+                    self.tasks.spawn(copy_locally(Arc::clone(link), cursor, seed));
+                    return None;
+                }
+                let topic = cursor.topic.as_str();
                 let number = cursor.partition.group().partition.0;
                 layout
                     .topics
@@ -246,5 +253,11 @@ impl Copier {
 async fn deny(link: Arc<Link>, mut cursor: Cursor, reason: &str) -> Done {
     let outcome = in_time(cursor.deny(&link, reason.to_owned())).await;
     cursor.finish(outcome);
-    Done::Denial(Box::new(cursor))
+    Done::Step(Box::new(cursor))
+}
+
+async fn copy_locally(link: Arc<Link>, mut cursor: Cursor, seed: LocalSeed) -> Done {
+    let outcome = in_time(cursor.copy_from(&link, &seed)).await;
+    cursor.finish(outcome);
+    Done::Step(Box::new(cursor))
 }

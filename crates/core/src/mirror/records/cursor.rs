@@ -13,16 +13,17 @@ use tidelog_state::metadata::Section;
 use tidelog_state::partition::{ModeCommand, SourceCheckpoint};
 use tidelog_types::batch::Batch;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{ErrorCode, Offset, Term, TopicName};
+use tidelog_types::{ErrorCode, Offset, Term, Timestamp, TopicName};
 use tokio::time::Instant;
-use tracing::{debug, error, warn};
+use tracing::{debug, error, info, warn};
 
 use super::decisions::{OutOfRange, confirms_anchor, is_older, trim_offset};
 use super::page::decided_end;
 use super::{Digest, Observation, Page, digests};
 use crate::limits::Backoff;
 use crate::mirror::link::Link;
-use crate::mirror::source::{Fetched, Located, failed};
+use crate::mirror::seeds::LocalSeed;
+use crate::mirror::source::{Fetched, Located, failed, says_gone};
 use crate::partition::{Serving, append_mirrored, batch_at, propose_error, wait_until_readable};
 use crate::{Core, Error};
 
@@ -35,6 +36,10 @@ const DENIAL_GRACE: Duration = Duration::from_secs(10);
 const LOW_WATERMARK_GRACE: Duration = Duration::from_secs(120);
 /// The source's end is saved whenever it is this far beyond what a successor would assume.
 const UNSAVED_OFFSETS_MAX: u64 = 100_000;
+/// How often the time of a complete copy is saved, with and without new records. A failover reports the
+/// saved time if the leader has changed since the source was lost.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// One mirror partition, for one term and one revision of its write mode.
 #[derive(Debug)]
@@ -57,6 +62,8 @@ pub(super) struct Cursor {
     /// Since when the source has had records for the cursor, but returned none.
     empty_since: Option<Instant>,
     seen: Observation,
+    /// Whether it may still find records in a seed.
+    has_seed: bool,
 }
 
 /// Where a cursor stood when it fetched.
@@ -66,6 +73,8 @@ pub(super) struct Position {
     pub(super) anchor: Option<Digest>,
     /// Whether neither a quota nor the records of other partitions can have kept its own out of the response.
     pub(super) had_room: bool,
+    /// When the fetch was sent.
+    pub(super) sent: Timestamp,
     end: Offset,
 }
 
@@ -95,14 +104,43 @@ impl Cursor {
             suspect_since: None,
             empty_since: None,
             seen,
+            has_seed: true,
         }
+    }
+
+    /// The local replica that has the next records, if there is one.
+    pub(super) fn seed(&mut self, link: &Link) -> Option<LocalSeed> {
+        let end = self.partition.watermarks().progress.high_watermark;
+        let seed = self.has_seed.then(|| LocalSeed::find(link, self.partition.group())).flatten();
+        let seed = seed.filter(|seed| end < seed.offsets.end);
+        self.has_seed = seed.is_some();
+        seed.filter(|seed| seed.offsets.contains(&end))
+    }
+
+    /// Copies the next records from a seed. If it cannot be read, the source has them too.
+    pub(super) async fn copy_from(&mut self, link: &Link, seed: &LocalSeed) -> Result<(), Error> {
+        let end = self.partition.watermarks().progress.high_watermark;
+        let Some((batches, next)) = seed.read(&self.core, end).await else {
+            self.has_seed = false;
+            return Ok(());
+        };
+        self.confirmed_by = None;
+        self.append(link, end, batches, next).await?;
+        // The source's tombstones have been expiring since then.
+        self.seen.caught_up = self.seen.caught_up.into_iter().chain(seed.since).min();
+        Ok(())
     }
 
     /// Decides what to fetch from the leader `at`.
     pub(super) async fn position(&self, at: Located) -> Result<Position, Error> {
         let progress = self.partition.watermarks().progress;
-        let mut position =
-            Position { at, anchor: None, had_room: false, end: progress.high_watermark };
+        let mut position = Position {
+            at,
+            anchor: None,
+            had_room: false,
+            sent: Timestamp(0),
+            end: progress.high_watermark,
+        };
         if self.confirmed_by.as_ref() == Some(&position.at) {
             return Ok(position);
         }
@@ -183,7 +221,11 @@ impl Cursor {
         let error = failed(reason);
         self.save(link, |checkpoint| checkpoint.stop.clone_from(&error.message)).await?;
         let partition = self.partition.group().partition;
-        error!(mirror = link.name, topic = %self.topic, %partition, err = error.message, "a mirror partition has stopped");
+        if says_gone(&error.message) {
+            info!(mirror = link.name, topic = %self.topic, %partition, "the source has deleted a mirror topic");
+        } else {
+            error!(mirror = link.name, topic = %self.topic, %partition, err = error.message, "a mirror partition has stopped");
+        }
         Err(error)
     }
 
@@ -257,12 +299,15 @@ impl Cursor {
         }
         self.backoff = BACKOFF;
         self.seen.record(page.next, stable, source_end, arrived);
+        self.seen.confirm(page.next, source_end, position.sent);
         if let Some(defect) = page.defect {
             return self.stop(link, defect).await;
         }
         self.trim(link, log_start, page.next, self.has_own_retention(link)).await?;
         let saved = &self.partition.write_state().source;
+        let usual = if source_end > saved.end { SAVE_INTERVAL } else { IDLE_SAVE_INTERVAL };
         let interval = retention.map(|retention| (retention / 4).max(Duration::from_secs(1)));
+        let interval = Some(interval.map_or(usual, |interval| interval.min(usual)));
         let is_due = saved.caught_up.is_none()
             || source_end > saved.end.max(page.next).plus(UNSAVED_OFFSETS_MAX)
             || self.seen.caught_up.is_some_and(|now| is_older(saved.caught_up, now, interval));

@@ -15,6 +15,10 @@ pub(in crate::mirror) struct Observation {
     pub(in crate::mirror) end: Option<(Offset, Instant)>,
     /// When the copy was last complete, or else when it began.
     pub(in crate::mirror) caught_up: Option<Timestamp>,
+    /// The copy has every record that the source had acknowledged by this time.
+    pub(in crate::mirror) complete_to: Option<Timestamp>,
+    /// The same for an end that the copy has yet to reach.
+    promised: Option<(Offset, Timestamp)>,
     /// What holds the copy back, and since when anything has.
     pub(in crate::mirror) problem: Option<(String, Instant)>,
     /// The source's last stable offset, and since when it has been below the high watermark.
@@ -36,6 +40,13 @@ impl Observation {
     /// Whether the first copy is still under way, and the source has taken no record since it began.
     pub(super) fn is_idle_since_start(&self, end: Offset) -> bool {
         self.goal.is_some() && self.goal == self.caught_up.map(|began| (end, began))
+    }
+
+    /// Records that the source ended at `end` after a fetch was `sent`, and the copy now ends at `copied`.
+    pub(super) fn confirm(&mut self, copied: Offset, end: Offset, sent: Timestamp) {
+        let reached = self.promised.take_if(|(end, _)| *end <= copied).map(|(_, time)| time);
+        self.complete_to = (end <= copied).then_some(sent).or(reached).or(self.complete_to);
+        self.promised = self.promised.or((copied < end).then_some((end, sent)));
     }
 
     /// Records a response that arrived at `time`, and after which the copy ends at `copied`.
@@ -81,6 +92,17 @@ mod tests {
         ] {
             observation.record(Offset(copied), Offset(end), Offset(end), Timestamp(time));
             assert_eq!(observation.caught_up, Some(Timestamp(caught_up)), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_first_copy_is_not_complete_to_the_time_at_which_it_began() {
+        let mut observation = Observation::default();
+        for (sent, copied, end, complete_to) in
+            [(1, 0, 100, None), (2, 90, 200, None), (3, 150, 300, Some(1)), (4, 400, 400, Some(4))]
+        {
+            observation.confirm(Offset(copied), Offset(end), Timestamp(sent));
+            assert_eq!(observation.complete_to, complete_to.map(Timestamp), "at time {sent}");
         }
     }
 

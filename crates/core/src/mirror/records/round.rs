@@ -11,7 +11,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 use super::cursor::{Cursor, Position};
 use crate::Error;
 use crate::mirror::link::Link;
-use crate::mirror::source::{Connection, Fetched, Located, Wanted, fetch};
+use crate::mirror::source::{Connection, FetchSession, Fetched, Located, Wanted, fetch};
 
 const PARTITION_BYTES_MAX: usize = 4 << 20;
 /// The limit while a partition only checks its last record. The first batch of a response may
@@ -25,7 +25,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) struct Round {
     pub(super) link: Arc<Link>,
     pub(super) address: String,
-    pub(super) connection: Option<Connection>,
+    pub(super) connection: Option<(Connection, FetchSession)>,
     pub(super) cursors: Vec<(Cursor, Located)>,
     pub(super) bytes_max: usize,
 }
@@ -43,14 +43,18 @@ impl Round {
 
     async fn fetch_and_append(&mut self) -> Result<(), Error> {
         let link = &*self.link;
-        let mut connection = match self.connection.take().and_then(Connection::into_reusable) {
-            Some(connection) => connection,
+        let known = self.connection.take();
+        let known =
+            known.and_then(|(connection, session)| Some((connection.into_reusable()?, session)));
+        let (mut connection, mut session) = match known {
+            Some(known) => known,
             None => {
                 self.cursors.iter_mut().for_each(|(cursor, _)| cursor.confirmed_by = None);
-                link.source.connect(&link.core, &self.address).await?
+                (link.source.connect(&link.core, &self.address).await?, FetchSession::default())
             }
         };
-        // A full response leaves out the last partitions, so they come first the next time.
+        // A full response leaves out the last partitions, so they come first the next time. Within a
+        // session, the source's broker does the same.
         self.cursors.sort_by_key(|(cursor, _)| cursor.served);
         let mut ready = Vec::new();
         for (cursor, at) in &mut self.cursors {
@@ -60,15 +64,17 @@ impl Round {
             }
         }
         let wanted = Vec::from_iter(ready.iter().map(|(_, position)| wanted(position)));
-        let mut response = fetch(&mut connection, &wanted, self.bytes_max).await?;
-        self.connection = Some(connection);
+        let sent = link.core.now();
+        let mut response =
+            fetch(&mut connection, Some(&mut session), &wanted, self.bytes_max).await?;
+        self.connection = Some((connection, session));
         let mut steps = Vec::new();
-        let mut has_room = response.throttle.is_zero();
+        let bytes: usize = response.partitions.iter().flatten().map(Fetched::bytes).sum();
+        let had_room = response.throttle.is_zero() && bytes < self.bytes_max / 2;
         for ((cursor, mut position), fetched) in
             ready.into_iter().zip(response.partitions.drain(..))
         {
-            position.had_room = has_room;
-            has_room &= !matches!(&fetched, Ok(Fetched::Data(data)) if data.records.0.iter().any(|part| !part.is_empty()));
+            (position.had_room, position.sent) = (had_room, sent);
             let step = async move {
                 // A fetch of the anchor does not reach the next batch.
                 cursor.is_alone &= position.anchor.is_some();

@@ -11,7 +11,7 @@ use tidelog_state::partition::MIRROR_OFFSET_MAX;
 use tidelog_types::Offset;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Connection, Located, check, failed};
+use super::{Connection, FetchSession, Located, check, failed};
 use crate::Error;
 
 const WAIT_MS: i32 = 500;
@@ -38,6 +38,14 @@ pub(in crate::mirror) enum Fetched {
     },
 }
 
+impl Fetched {
+    /// The size of the records.
+    pub(in crate::mirror) fn bytes(&self) -> usize {
+        let Self::Data(data) = self else { return 0 };
+        data.records.0.iter().map(|part| part.len()).sum()
+    }
+}
+
 /// A source's response to a fetch.
 #[derive(Debug)]
 pub(in crate::mirror) struct Response {
@@ -55,9 +63,10 @@ pub(in crate::mirror) enum Bound {
     LogStart = -2,
 }
 
-/// Fetches decided records. The source fills the response in the order of `wanted`.
+/// Fetches decided records. A `session` belongs to one connection.
 pub(in crate::mirror) async fn fetch(
     connection: &mut Connection,
+    mut session: Option<&mut FetchSession>,
     wanted: &[Wanted<'_>],
     bytes_max: usize,
 ) -> Result<Response, Error> {
@@ -65,10 +74,19 @@ pub(in crate::mirror) async fn fetch(
     if wanted.iter().any(|wanted| wanted.at.topic_id.0 == 0) {
         version = version.min(LAST_VERSION_WITH_NAMES);
     }
-    let (response, memory) = connection.call_in(version, &request(wanted, bytes_max)).await?;
+    let (response, memory) = loop {
+        let mut request = request(wanted, bytes_max);
+        session.iter_mut().for_each(|session| session.shorten(version, &mut request));
+        let (response, memory) = connection.call_in(version, &request).await?;
+        if session.as_mut().is_none_or(|session| session.advance(&response)) {
+            break (response, memory);
+        }
+    };
     check(response.error_code, "serve a fetch")?;
     let throttle =
         Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0)).min(THROTTLE_MAX);
+    // A quota empties the response, whatever has changed.
+    session.take_if(|_| !throttle.is_zero() && response.responses.is_empty());
     let mut by_topic = BTreeMap::<_, BTreeMap<_, _>>::new();
     for topic in response.responses {
         let partitions = topic.partitions.into_iter().map(|data| (data.partition_index, data));
@@ -80,7 +98,13 @@ pub(in crate::mirror) async fn fetch(
         } else {
             (at.topic.clone(), 0)
         };
-        by_topic.get_mut(&key)?.remove(&at.partition)
+        let data = by_topic.get_mut(&key).and_then(|topic| topic.remove(&at.partition));
+        match &mut session {
+            Some(session) => {
+                session.complete((at.topic.clone(), at.topic_id.0, at.partition), data)
+            }
+            None => data,
+        }
     };
     let found: Vec<_> = wanted.iter().map(take).collect();
     let is_outside = |data: &PartitionData| data.error_code == code::OFFSET_OUT_OF_RANGE;

@@ -15,6 +15,9 @@ use crate::{Core, Error};
 /// How many of a source's brokers are tried besides the bootstrap addresses.
 const CONTACTS_MAX: usize = 3;
 
+/// How each reason of [`Layout::why_gone`] starts. Stopped partitions have it in their logs.
+const DELETED: &str = "the topic was deleted at the source";
+
 /// One metadata response.
 #[derive(Debug)]
 pub(in crate::mirror) struct Layout {
@@ -127,7 +130,7 @@ impl Layout {
     pub(in crate::mirror) fn why_gone(&self, name: &str, id: u128) -> Option<&'static str> {
         let topic = self.topics.get(name)?;
         if topic.error_code == tidelog_kafka::code::UNKNOWN_TOPIC_OR_PARTITION {
-            return Some("the topic was deleted at the source");
+            return Some(DELETED);
         }
         let is_other = id != 0 && topic.topic_id.0 != 0 && topic.topic_id.0 != id;
         is_other.then_some("the topic was deleted at the source, and created again with a new id")
@@ -158,4 +161,9 @@ impl Layout {
             leader_epoch: found.leader_epoch,
         })
     }
+}
+
+/// Whether a partition's problem is that the source no longer has its topic.
+pub(in crate::mirror) fn says_gone(problem: &str) -> bool {
+    problem.starts_with(DELETED)
 }

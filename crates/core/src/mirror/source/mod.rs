@@ -6,6 +6,7 @@
 mod connection;
 mod dialer;
 mod fetch;
+mod fetch_session;
 mod file;
 mod layout;
 mod native;
@@ -24,8 +25,9 @@ use tidelog_types::sync::MutexExt;
 
 pub(super) use self::connection::Connection;
 pub(super) use self::fetch::{Bound, Fetched, Wanted, fetch, list_offsets};
+pub(super) use self::fetch_session::FetchSession;
 use self::file::SourceFile;
-pub(super) use self::layout::{Layout, Located};
+pub(super) use self::layout::{Layout, Located, says_gone};
 pub(super) use self::native::Native;
 use self::oauth::Token;
 pub(super) use self::registry::{Registry, encode_segment};

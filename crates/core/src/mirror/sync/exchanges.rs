@@ -9,8 +9,8 @@ use tidelog_state::metadata::{QueueChange, RouteId, Section};
 use tidelog_types::FeatureLevel;
 use tidelog_types::inventory::Kind;
 
+use super::Run;
 use super::queues::{SourceQueue, SourceQueues, change, key, name_in};
-use super::{Run, pattern};
 use crate::Error;
 use crate::mirror::ledger;
 use crate::queues::calls::mirrored::Declared;
@@ -55,7 +55,7 @@ pub(super) async fn copy(
 impl Exchanges<'_> {
     fn select(&mut self) -> Result<(), Error> {
         let machine = self.run.link.cluster.machine();
-        let pattern = pattern("topics", &self.run.link.settings.topics)?;
+        let pattern = super::selection::TopicFilter::new(&self.run.link.settings)?;
         self.queues
             .iter()
             .flat_map(|(id, queue)| queue.definition.exchanges(*id))
@@ -154,7 +154,7 @@ impl Exchanges<'_> {
             "exchange {name} already exists here with another type or other settings: delete it here"
         );
         if local.kind == exchange.kind {
-            scope.differ(text)
+            scope.ask(&format!("exchange:{}", name.name), text)
         } else {
             scope.fail(text)
         }

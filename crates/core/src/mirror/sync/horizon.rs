@@ -11,7 +11,8 @@ use tidelog_proto::v1::MirrorTopic;
 use tidelog_types::Offset;
 use tokio::time::sleep;
 
-use super::{Job, Pass, Run, Step, topics};
+use super::selection::Selection;
+use super::{Job, Pass, Run, Step};
 use crate::Error;
 use crate::mirror::link::Link;
 use crate::mirror::source::Layout;
@@ -35,7 +36,7 @@ impl Horizon {
     ) -> Result<(Self, Logs), Error> {
         let layout = link.layout(None).await?;
         let mut selected =
-            topics::select(&Run::new(link, Step::Topics, Pass::Compare), &layout).await?;
+            Selection::read(&Run::new(link, Step::Topics, Pass::Compare), &layout).await?.planned;
         let machine = link.cluster.machine();
         if selected.iter().any(|topic| {
             machine

@@ -18,10 +18,12 @@ pub(super) mod rewinds;
 mod run;
 pub(super) mod schemas;
 pub(super) mod security;
+pub(super) mod selection;
 mod share_groups;
 pub(super) mod source_groups;
 pub(super) mod subjects;
 pub(super) mod topics;
+mod write_modes;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -29,6 +31,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tidelog_proto::v1;
 use tidelog_state::metadata::{Machine, Section};
+use tidelog_types::Timestamp;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -40,7 +43,7 @@ use super::omissions::{Omission, Severity};
 use crate::cluster::Cluster;
 use crate::{Core, Error};
 
-const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(30);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The result of a pass. It is an error only if the source cannot be reached.
@@ -54,6 +57,10 @@ pub(super) struct Job {
     /// The problems of the last pass over the definitions, and over the progress.
     problems: Mutex<[Vec<String>; 2]>,
     offsets_copied_at: Mutex<Instant>,
+    /// When the last pass began that found a copy of every topic and partition.
+    pub(super) topics_listed_at: Mutex<Option<Timestamp>>,
+    /// The alarm for topics that a promotion has left read-only in both clusters.
+    unfinished_promotion: Mutex<Option<String>>,
     /// Notified when progress waits for a topic or a partition that has no copy yet.
     new_partitions: Notify,
 }
@@ -100,6 +107,8 @@ impl Job {
             progress: Default::default(),
             problems: Mutex::default(),
             offsets_copied_at: Mutex::new(Instant::now()),
+            topics_listed_at: Mutex::default(),
+            unfinished_promotion: Mutex::default(),
             new_partitions: Notify::new(),
         };
         Arc::clone(
@@ -110,6 +119,7 @@ impl Job {
     pub(super) fn status(&self) -> v1::Mirror {
         let mut problems = self.problems.locked().concat();
         problems.dedup();
+        problems.extend(self.unfinished_promotion.locked().clone());
         let offsets_age_ms = Some(self.offsets_copied_at.locked().elapsed().as_millis() as u64);
         v1::Mirror { problems, offsets_age_ms, ..Default::default() }
     }
@@ -123,12 +133,17 @@ impl Job {
         let mut memory = self.definitions.lock().await;
         let copy = async {
             let link = Link::open(core, name).await?;
+            let listed_at = core.now();
             let layout = link.layout(None).await?;
             // A new topic must find its denials in place.
             let run = Run::new(&link, Step::Security, pass);
             let mut found = run.finish(security::copy(&run, &layout).boxed()).await;
             let run = Run::new(&link, Step::Topics, pass);
-            found.extend(run.finish(topics::copy(&run, &layout).boxed()).await);
+            let of_topics = run.finish(topics::copy(&run, &layout).boxed()).await;
+            if pass != Pass::Compare && failure(&of_topics, &[]).is_none() {
+                *self.topics_listed_at.locked() = Some(listed_at);
+            }
+            found.extend(of_topics);
             let run = Run::new(&link, Step::Schemas, pass);
             found.extend(run.finish(schemas::copy(&run, &mut memory).boxed()).await);
             Ok(found)

@@ -25,6 +25,9 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_millis(20);
 
 type Groups = BTreeMap<String, Offsets>;
 
+/// The offsets to which groups can be rewound, by group, topic and partition.
+pub(crate) type SafeOffsets = BTreeMap<String, BTreeMap<String, BTreeMap<u32, i64>>>;
+
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     /// The oldest offsets that are not safe yet.
@@ -113,28 +116,32 @@ fn key(topic: &str, group: &str) -> String {
     format!("{topic} {group}")
 }
 
-/// Lowers the copied offsets in `topics` to the safe ones. Returns the groups that were ahead, each with the
-/// reason why it has not moved, or an empty string.
-pub(in crate::mirror) async fn rewind(
+/// The safe offsets in a mirror's ledger.
+pub(in crate::mirror) fn recorded(ledger: &Ledger) -> SafeOffsets {
+    let mut safe = SafeOffsets::new();
+    for (key, json) in ledger.section(Section::Rewinds) {
+        if let Some((topic, id)) = key.split_once(' ') {
+            let offsets = serde_json::from_str(json).unwrap_or_default();
+            safe.entry(id.to_owned()).or_default().insert(topic.to_owned(), offsets);
+        }
+    }
+    safe
+}
+
+/// Lowers the copied or restored offsets in `topics` to the `safe` ones. Returns the groups that were ahead,
+/// each with the reason why it has not moved, or an empty string.
+pub(crate) async fn rewind(
     core: &Arc<Core>,
-    ledger: &Ledger,
+    safe: &SafeOffsets,
     topics: &[MirrorTopic],
     validate_only: bool,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let topics = BTreeMap::from_iter(topics.iter().map(|topic| (topic.name.as_str(), topic)));
-    let mut by_group = BTreeMap::<_, Vec<_>>::new();
-    for (key, json) in ledger.section(Section::Rewinds) {
-        if let Some((topic, id)) = key.split_once(' ')
-            && let Some(topic) = topics.get(topic)
-        {
-            by_group
-                .entry(id)
-                .or_default()
-                .extend(safe_offsets(topic, &serde_json::from_str(json).unwrap_or_default()));
-        }
-    }
+    let topics = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.name, topic)));
     let mut ahead = BTreeMap::new();
-    for (id, offsets) in by_group {
+    for (id, safe) in safe {
+        let of_topics =
+            safe.iter().filter_map(|(name, safe)| Some(safe_offsets(topics.get(name)?, safe)));
+        let offsets = Vec::from_iter(of_topics.flatten());
         for offsets in offsets.chunks(OFFSETS_PER_COMMAND) {
             let request = CopyOffsetsRequest {
                 group_id: id.to_owned(),

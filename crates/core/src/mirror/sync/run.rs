@@ -50,6 +50,7 @@ impl Step {
                 Kind::Records,
                 Kind::Offsets,
                 Kind::KeyVersions,
+                Kind::WriteModes,
             ],
             Self::Security => &[Kind::Acls, Kind::Users, Kind::Tokens, Kind::Quotas],
             Self::Schemas => &[Kind::Schemas, Kind::SchemaHistory],
@@ -61,7 +62,7 @@ impl Step {
 
 #[derive(Debug)]
 pub(in crate::mirror) struct Run<'a> {
-    pub(super) link: &'a Link,
+    pub(in crate::mirror) link: &'a Link,
     pub(super) pass: Pass,
     /// As it was when the step began.
     pub(super) ledger: Ledger,
@@ -184,6 +185,12 @@ impl<'a> Scope<'a> {
             &text,
             item,
         );
+    }
+
+    /// Like [`Scope::ask`], for an item that the source has left empty. It needs no consent yet.
+    pub(super) fn differ_in(self, item: &str, text: impl Display) {
+        let is_accepted = self.run.is_accepted(item);
+        self.add(if is_accepted { Severity::Note } else { Severity::Difference }, &text, item);
     }
 
     /// Reports an error as a failure.

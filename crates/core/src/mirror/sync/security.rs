@@ -161,9 +161,15 @@ impl Local<'_> {
                 self.stay_deleted(&SecurityChange::AddUser(name.to_owned()));
                 continue;
             } else if local.is_some() && base.is_none() && !is_same {
-                scope.note(format_args!(
-                    "user {name} is not copied, because it already exists here"
-                ));
+                let text = format!("user {name} is not copied, because it already exists here");
+                // A cluster file creates a user without a password.
+                if local.is_some_and(|local| local.verifiers().len() == 0)
+                    && user.verifiers().len() > 0
+                {
+                    scope.ask(&format!("user:{name}"), format_args!("{text} without a password"));
+                } else {
+                    scope.note(text);
+                }
                 continue;
             } else if base != Some(user) {
                 changes.extend(replacement(name, [local, base], user));

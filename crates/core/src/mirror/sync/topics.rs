@@ -4,20 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
 use tidelog_kafka::code;
-use tidelog_proto::v1::MirrorPartition;
+use tidelog_proto::v1::{MirrorPartition, MirrorTopic};
 use tidelog_state::metadata::{
     Command, ConfigChange, ConfigScope, MirrorChange, ScopedConfig, Section,
 };
+use tidelog_types::TopicId;
 use tidelog_types::inventory::Kind;
-use tidelog_types::{AUDIT_TOPIC, TopicId, TopicName};
 use tracing::info;
 
 use super::configs::{self, Resource, differences, is_retention, may_remove_more};
-use super::{Run, pattern};
+use super::selection::Selection;
+use super::{Run, write_modes};
 use crate::Error;
 use crate::mirror::link::{Link, propose};
+use crate::mirror::seeds::Seed;
 use crate::mirror::source::{Layout, check};
 use crate::mirror::{ledger, status};
+use crate::security::audit::changes::Change;
 
 /// The configs of a new copy if the source denies `DescribeConfigs`. They keep every record, because
 /// this cluster's defaults could remove records that the source keeps.
@@ -36,16 +39,35 @@ pub(in crate::mirror) struct Planned {
     configs: Vec<(String, String)>,
 }
 
+impl Planned {
+    pub(super) fn new(
+        name: &str,
+        partitions: u32,
+        source_id: u128,
+        local: Option<TopicId>,
+    ) -> Self {
+        Self { name: name.to_owned(), partitions, source_id, local, configs: Vec::new() }
+    }
+}
+
 pub(super) async fn copy(run: &Run<'_>, layout: &Layout) -> Result<(), Error> {
     let link = run.link;
     release_own_records(run).await?;
     let machine = link.cluster.machine();
-    for topic in plan(run, layout).await? {
+    let selection = plan(run, layout).await?;
+    for topic in selection.expired.iter().filter_map(|id| machine.topic(*id)) {
+        let name = topic.name.as_str();
+        run.about(Kind::Partitions)
+            .of_topic(name)
+            .apply(format!("the expiry of topic {name}"), delete(link, topic.id, name).boxed())
+            .await;
+    }
+    for topic in &selection.planned {
         let name = &topic.name;
         let Some(local) = topic.local.and_then(|id| machine.topic(id)) else {
             run.about(Kind::Partitions)
                 .of_topic(name)
-                .apply(format!("topic {name}"), create(link, &topic).boxed())
+                .apply(format!("topic {name}"), create(link, topic).boxed())
                 .await;
             continue;
         };
@@ -54,7 +76,7 @@ pub(super) async fn copy(run: &Run<'_>, layout: &Layout) -> Result<(), Error> {
                 .of_topic(name)
                 .apply(
                     format!("the partition count of topic {name}"),
-                    grow(link, local.id, &topic).boxed(),
+                    grow(link, local.id, topic).boxed(),
                 )
                 .await;
         }
@@ -62,10 +84,12 @@ pub(super) async fn copy(run: &Run<'_>, layout: &Layout) -> Result<(), Error> {
             let keys = Vec::from_iter(topic.configs.iter().map(|(key, _)| key.as_str())).join(", ");
             run.about(Kind::TopicConfigs)
                 .of_topic(name)
-                .apply(format!("{keys} of topic {name}"), configure(link, local.id, &topic).boxed())
+                .apply(format!("{keys} of topic {name}"), configure(link, local.id, topic).boxed())
                 .await;
         }
     }
+    write_modes::copy(run, &selection).await?;
+    check_copies(run, &selection).await?;
     let is_copy = |name: &str| {
         link.cluster.machine().topic_by_name(name).is_some_and(|topic| link.copies(topic.id))
     };
@@ -73,13 +97,14 @@ pub(super) async fn copy(run: &Run<'_>, layout: &Layout) -> Result<(), Error> {
         .await
 }
 
-/// Lists the topics that the mirror has or would create, with their configs.
-pub(in crate::mirror) async fn plan(run: &Run<'_>, layout: &Layout) -> Result<Vec<Planned>, Error> {
-    let selected = select(run, layout).await?;
+/// Selects the topics, reads their configs, and reports those that are blocked.
+pub(in crate::mirror) async fn plan(run: &Run<'_>, layout: &Layout) -> Result<Selection, Error> {
+    let mut selection = Selection::read(run, layout).await?;
+    selection.report_blocked(run, layout).await;
+    let selected = std::mem::take(&mut selection.planned);
     let names = selected.iter().map(|topic| topic.name.clone()).collect();
     let described = configs::describe(run.link, layout, Resource::Topic, names).await?;
     let machine = run.link.cluster.machine();
-    let mut planned = Vec::new();
     let mut lacking = BTreeSet::new();
     for mut topic in selected {
         let name = topic.name.clone();
@@ -111,7 +136,7 @@ pub(in crate::mirror) async fn plan(run: &Run<'_>, layout: &Layout) -> Result<Ve
             }
         }
         keep_own_configs(run, &mut topic, &local);
-        planned.push(topic);
+        selection.planned.push(topic);
     }
     if !lacking.is_empty() {
         run.about(Kind::TopicConfigs).note(format_args!(
@@ -119,7 +144,7 @@ pub(in crate::mirror) async fn plan(run: &Run<'_>, layout: &Layout) -> Result<Ve
             Vec::from_iter(lacking).join(", ")
         ));
     }
-    Ok(planned)
+    Ok(selection)
 }
 
 fn keep_own_configs(run: &Run<'_>, topic: &mut Planned, local: &[ScopedConfig]) {
@@ -149,10 +174,6 @@ pub(in crate::mirror) fn own_records_note(mirror: &str, topic: &str) -> String {
     )
 }
 
-pub(in crate::mirror) fn namesake_note(topic: &str) -> String {
-    format!("topic {topic} is not copied, because it already exists here")
-}
-
 /// Lets a rejoined topic follow its source fully, once the records that only it had are gone or given up.
 async fn release_own_records(run: &Run<'_>) -> Result<(), Error> {
     let ids =
@@ -180,54 +201,33 @@ async fn release_own_records(run: &Run<'_>) -> Result<(), Error> {
     .await
 }
 
-/// Lists the topics that the mirror has or would create, and reports the others that match its pattern.
-pub(super) async fn select(run: &Run<'_>, layout: &Layout) -> Result<Vec<Planned>, Error> {
+/// Reports the copies that have stopped as deleted although the source has their topics, and releases the
+/// seeds that are no longer needed.
+async fn check_copies(run: &Run<'_>, selection: &Selection) -> Result<(), Error> {
     let link = run.link;
-    let pattern = pattern("topics", &link.settings.topics)?;
-    let mut temporary = BTreeSet::new();
-    if link.is_native() {
-        temporary.extend(link.export(Default::default()).await?.temporary_topics);
-    }
-    let machine = link.cluster.machine();
-    let mirror = machine.mirrors().all().get(&link.name);
-    let mut selected = Vec::new();
-    for (name, topic) in layout.topics.iter().filter(|(_, topic)| !topic.partitions.is_empty()) {
-        let scope = run.about(Kind::Partitions).of_topic(name);
-        let local = machine.topic_by_name(name).map(|local| local.id);
-        let mode =
-            local.and_then(|id| machine.mirrors().mode(id)).filter(|mode| mode.mirror == link.name);
-        let is_promoted = mirror.is_some_and(|mirror| mirror.promoted.contains(name.as_str()));
-        match local.zip(mode) {
-            Some((id, _)) if !link.copies(id) && run.ledger.has(Section::OwnConfigs, name) => scope.differ(namesake_note(name)),
-            Some((id, _)) if !link.copies(id) => {}
-            Some((_, mode)) if layout.why_gone(name, mode.source_id).is_some() => scope.differ(format_args!("topic {name} was deleted and created again at the source: delete the old copy here to copy the new topic")),
-            None if topic.is_internal || is_promoted || !pattern.is_match(name) => {}
-            None if name == AUDIT_TOPIC || TopicName::new(name).is_err() => scope.note(format_args!("topic {name} is not copied, because Tidelog does not allow that name")),
-            None if temporary.contains(name) => run.about(Kind::Partitions).note("exclusive and auto-delete queues are not copied"),
-            None if local.is_some() => scope.differ(namesake_note(name)),
-            _ => selected.push(Planned { name: name.clone(), partitions: topic.partitions.len() as u32, source_id: topic.topic_id.0, local, configs: Vec::new() }),
+    let ids = link.cluster.machine().mirrors().unpromoted(&link.name);
+    let copies = status::survey(&link.core, &link.cluster, "", &ids).await.topics;
+    let is_planned = |name: &str| selection.planned.iter().any(|topic| topic.name == name);
+    for MirrorTopic { name, .. } in copies.iter().filter(|copy| status::is_deleted(copy)) {
+        if is_planned(name) {
+            run.about(Kind::Records).of_topic(name).fail(format_args!(
+                "the copy of topic {name} has stopped as deleted, but the source has the topic: run `tidelog mirror resume {}`",
+                link.name
+            ));
         }
     }
-    for topic in
-        machine.live_topics().filter(|topic| !layout.topics.contains_key(topic.name.as_str()))
-    {
-        let name = topic.name.as_str();
-        let scope = run.about(Kind::Partitions).of_topic(name);
-        if link.copies(topic.id) {
-            scope.differ(format_args!("topic {name} was deleted at the source, or is hidden from the mirror: its copy and its queues stay until you delete the topic here"));
-        } else if run.has_rejoined()
-            && pattern.is_match(name)
-            && !topic.id.is_internal()
-            && name != AUDIT_TOPIC
-        {
-            scope.note(format_args!("topic {name} exists only here"));
-        }
-    }
-    if !layout.topics.keys().any(|name| pattern.is_match(name)) {
-        run.about(Kind::Partitions)
-            .note("the pattern matches no topic that the source lets the mirror describe");
-    }
-    Ok(selected)
+    let is_wanted = |name: &str| is_planned(name) || selection.blocked.contains_key(name);
+    let is_spent =
+        |id: &str| !id.parse().is_ok_and(|id| Seed::is_needed(link, id, &copies, is_wanted));
+    run.record(Section::Seeds, ledger::removed(&run.ledger, Section::Seeds, is_spent)).await
+}
+
+async fn delete(link: &Link, id: TopicId, name: &str) -> Result<(), Error> {
+    let audit = Change::topic("DeleteTopic", name, format_args!("mirror={}", link.name));
+    let command = Command::DeleteTopic { topic: id };
+    link.core.own_session().audited([audit], propose(&link.cluster, &command)).await?;
+    info!(mirror = link.name, topic = name, "deleted the copy of an expired queue");
+    Ok(())
 }
 
 async fn create(link: &Link, topic: &Planned) -> Result<(), Error> {
