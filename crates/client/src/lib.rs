@@ -130,6 +130,7 @@ mod group;
 pub mod keys;
 pub mod mirrors;
 pub mod monitor;
+mod move_report;
 pub mod preview;
 mod producer;
 pub mod queue;

@@ -33,6 +33,7 @@ pub use self::results::{
 };
 pub use self::status::{MirrorPartition, MirrorStatus, MirrorTopic, Omission};
 use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, Timeouts, call};
+pub use crate::move_report::MoveReport;
 use crate::{Client, Error};
 
 /// The usual number of offsets that a failover skips.
@@ -68,6 +69,7 @@ pub struct Mirror {
 pub struct NewMirror {
     settings: v1::MirrorSettings,
     replace: bool,
+    recopy: bool,
 }
 
 impl NewMirror {
@@ -76,7 +78,21 @@ impl NewMirror {
         Self {
             settings: v1::MirrorSettings { topics: topics.into(), ..Default::default() },
             replace: false,
+            recopy: false,
         }
+    }
+
+    /// Leaves out the topics whose whole names match this regular expression.
+    pub fn exclude(mut self, pattern: impl Into<String>) -> Self {
+        self.settings.excluded_topics = pattern.into();
+        self
+    }
+
+    /// Makes the topics that were promoted here read-only, so that they can be copies again. Save what you
+    /// need of those that [`MirrorPreview::existing`] refuses, and delete them.
+    pub fn recopy(mut self, enabled: bool) -> Self {
+        self.recopy = enabled;
+        self
     }
 
     /// Copies the offsets of the consumer groups that match this regular expression.
@@ -150,7 +166,7 @@ impl Client {
         let request = v1::SetTopicModeRequest {
             topics: vec![topic.to_string()],
             read_only,
-            cluster_id: String::new(),
+            ..Default::default()
         };
         Ok(unless_empty(request!(self.cluster(), LOCAL, set_topic_mode, request)?.waiting_for))
     }
@@ -194,15 +210,17 @@ impl Mirror {
     /// Checks the source, and starts copying from it.
     ///
     /// # Errors
-    /// `DUPLICATE_RESOURCE` if the mirror exists with other settings.
+    /// `DUPLICATE_RESOURCE` if the mirror exists with other settings, and `CONDITION_FAILED` if topics of
+    /// this cluster keep it from copying any.
     pub async fn create(&self, new: NewMirror) -> Result<MirrorPreview, Error> {
         let request = v1::CreateMirrorRequest {
             name: self.name.clone(),
             settings: Some(new.settings),
             replace: new.replace,
+            recopy: new.recopy,
             validate_only: self.validate_only,
         };
-        request!(self.cluster, REMOTE, create_mirror, request).map(MirrorPreview::from_proto)
+        MirrorPreview::from_proto(request!(self.cluster, REMOTE, create_mirror, request)?)
     }
 
     /// Returns the mirror's progress and problems.

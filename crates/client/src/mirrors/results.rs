@@ -5,7 +5,7 @@ use std::ops::Range;
 use tidelog_proto::v1;
 use tidelog_types::{Offset, TopicName};
 
-use super::{MirrorTopic, Omission, topic_name, unless_empty};
+use super::{MirrorTopic, MoveReport, Omission, topic_name, unless_empty};
 use crate::Error;
 
 /// What a new mirror copies.
@@ -28,11 +28,16 @@ pub struct MirrorPreview {
     pub users_to_create: Vec<String>,
     /// What is not copied, and why.
     pub notes: Vec<String>,
+    /// The read-only topics of this cluster that have a namesake at the source. Those without a refusal
+    /// continue as its copies.
+    pub existing: Vec<RejoinedTopic>,
 }
 
 impl MirrorPreview {
-    pub(super) fn from_proto(wire: v1::CreateMirrorResponse) -> Self {
-        Self {
+    pub(super) fn from_proto(wire: v1::CreateMirrorResponse) -> Result<Self, Error> {
+        let existing = wire.existing.into_iter().map(RejoinedTopic::from_proto);
+        Ok(Self {
+            existing: existing.collect::<Result<_, _>>()?,
             source_cluster_id: wire.source_cluster_id,
             topics: wire.topics,
             partitions: wire.partitions,
@@ -41,7 +46,7 @@ impl MirrorPreview {
             acls: wire.acls,
             users_to_create: wire.users_to_create,
             notes: wire.notes,
-        }
+        })
     }
 }
 
@@ -107,6 +112,8 @@ pub struct Promotion {
     pub warnings: Vec<String>,
     /// What is not copied. `warnings` includes it.
     pub left_out: Vec<Omission>,
+    /// What the topics lack, unless the promotion still waits or the brokers are older.
+    pub report: Option<MoveReport>,
 }
 
 impl Promotion {
@@ -120,6 +127,7 @@ impl Promotion {
                 .collect::<Result<_, _>>()?,
             warnings: wire.warnings,
             left_out: wire.left_out.into_iter().map(Omission::from_proto).collect(),
+            report: wire.report.map(MoveReport::from_proto),
         })
     }
 }

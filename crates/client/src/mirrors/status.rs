@@ -6,7 +6,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_types::{Offset, PartitionId, TopicName};
 
-use super::{topic_name, unless_empty};
+use super::{MoveReport, topic_name, unless_empty};
 use crate::Error;
 
 /// A mirror.
@@ -19,6 +19,8 @@ pub struct MirrorStatus {
     pub source_cluster_id: String,
     /// The regular expression for topics.
     pub topic_pattern: String,
+    /// The regular expression for the topics that it leaves out, or an empty string.
+    pub excluded_topic_pattern: String,
     /// The regular expression for consumer groups.
     pub group_pattern: String,
     /// `running`, `paused`, or `finished` once all its topics are promoted.
@@ -33,6 +35,8 @@ pub struct MirrorStatus {
     pub offsets_age: Option<Duration>,
     /// What the last passes did not copy. `problems` and `notes` include it.
     pub left_out: Vec<Omission>,
+    /// The reports of its promotions and failovers, oldest first.
+    pub reports: Vec<MoveReport>,
 }
 
 /// Something that a mirror does not copy.
@@ -65,11 +69,14 @@ impl Omission {
 
 impl MirrorStatus {
     pub(super) fn from_proto(wire: v1::Mirror) -> Result<Self, Error> {
+        let settings = wire.settings.unwrap_or_default();
         Ok(Self {
             name: wire.name,
             source_cluster_id: wire.source_cluster_id,
-            topic_pattern: wire.settings.clone().unwrap_or_default().topics,
-            group_pattern: wire.settings.unwrap_or_default().groups,
+            topic_pattern: settings.topics,
+            excluded_topic_pattern: settings.excluded_topics,
+            group_pattern: settings.groups,
+            reports: wire.reports.into_iter().map(MoveReport::from_proto).collect(),
             state: wire.state,
             topics: wire
                 .topics
@@ -131,8 +138,10 @@ pub struct MirrorPartition {
     pub lag: Option<Duration>,
     /// What holds the copy back.
     pub problem: Option<String>,
-    /// Whether that needs an operator.
+    /// Whether the copy has stopped.
     pub is_stopped: bool,
+    /// Whether the problem is that the source has deleted the topic. That needs no operator.
+    pub is_deleted: bool,
     /// The last offsets that the source deleted before they were copied.
     pub lost: Option<Range<Offset>>,
     /// After a promotion: from the end of the copy to the first offset for this cluster's producers.
@@ -149,6 +158,7 @@ impl MirrorPartition {
             lag: wire.lag_ms.filter(|_| wire.handover.is_none()).map(Duration::from_millis),
             problem: unless_empty(wire.problem),
             is_stopped: wire.is_stopped,
+            is_deleted: wire.is_deleted,
             lost: wire.lost.map(Range::from),
             handover: wire.handover.map(Range::from),
         }

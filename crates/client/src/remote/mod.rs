@@ -16,6 +16,7 @@ use tidelog_types::{Offset, Timestamp, TopicName, TopicPartition};
 pub use self::restore::{ClusterBackup, ClusterRestore, TopicBackup, TopicRestore};
 pub use self::status::{RemotePartition, RemoteStatus, RemoteTopic, RestorableTopic};
 use crate::cluster::{Cluster, PreferredBroker, Timeouts, call};
+pub use crate::move_report::MoveReport;
 use crate::{Client, Error};
 
 /// How much longer than other calls a broker may work in the store.
@@ -49,6 +50,8 @@ pub struct CheckOptions {
     pub repair: bool,
     /// Let a repair use listed objects that no checksum ties to the partition's log.
     pub trust_listing: bool,
+    /// Let a repair turn the records that it cannot recover into a gap, which readers skip.
+    pub accept_loss: bool,
 }
 
 /// Whether a cluster could be restored.
@@ -75,6 +78,8 @@ pub struct Checked {
     pub problems: Vec<String>,
     /// The problems that were repaired.
     pub repaired: Vec<String>,
+    /// The problems that were turned into gaps.
+    pub lost: Vec<String>,
     /// With the last objects: how many others wait for garbage collection.
     pub unreferenced: u64,
     /// With the last objects: those with records that the log has lost, as in an unsafe recovery.
@@ -111,6 +116,7 @@ impl Remote {
             read: options.read,
             repair: options.repair,
             trust_listing: options.trust_listing,
+            accept_loss: options.accept_loss,
         };
         let v1::CheckRemoteResponse {
             next_offset,
@@ -118,6 +124,7 @@ impl Remote {
             bytes,
             problems,
             repaired,
+            lost,
             unreferenced,
             orphaned,
         } = request!(self, WORK, check_remote, request)?;
@@ -127,6 +134,7 @@ impl Remote {
             bytes,
             problems,
             repaired,
+            lost,
             unreferenced,
             orphaned,
         })
@@ -191,9 +199,15 @@ impl Remote {
         restore: &TopicRestore,
     ) -> Result<TopicBackup, Error> {
         let request = restore.to_proto(topic);
-        let v1::RestoreTopicResponse { topic, notes, losses } =
+        let v1::RestoreTopicResponse { topic, notes, losses, report } =
             request!(self, WORK, restore_topic, request)?;
-        Ok(TopicBackup { notes, losses, ..TopicBackup::from_proto(topic.unwrap_or_default())? })
+        let report = report.map(MoveReport::from_proto);
+        Ok(TopicBackup {
+            notes,
+            losses,
+            report,
+            ..TopicBackup::from_proto(topic.unwrap_or_default())?
+        })
     }
 
     async fn upload(

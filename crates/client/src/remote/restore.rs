@@ -3,6 +3,7 @@
 use tidelog_proto::v1;
 use tidelog_types::{Timestamp, TopicId, TopicName};
 
+use super::MoveReport;
 use crate::Error;
 use crate::mirrors::topic_name;
 
@@ -10,19 +11,19 @@ use crate::mirrors::topic_name;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterRestore {
-    /// If set, it must be the brokers' `remote.url`.
+    /// If set, it must be the brokers' `remote.rehearsal_url` or, without one, their `remote.url`.
     pub url: Option<String>,
     /// The id of the lost cluster. It is needed only if the store has several.
     pub cluster_id: Option<String>,
     /// Whether this cluster may delete the lost cluster's objects.
     pub take_over: bool,
-    /// Give the groups the offsets that they had at [`ClusterBackup::complete_to`].
+    /// Give the groups the offsets that they had at [`ClusterBackup::complete_to`]. A later call can add this.
     pub rewind_groups: bool,
     /// How many offsets each partition skips. The default is 1,000,000,000.
     pub offset_gap: Option<u64>,
     /// Only describe the backup.
     pub dry_run: bool,
-    /// Proceed although the backup has losses.
+    /// Proceed although the backup has losses. Missing and damaged records become gaps.
     pub accept_loss: bool,
     /// Make a topic read-only if retention would delete some of its records at once.
     pub keep_expired: bool,
@@ -40,13 +41,14 @@ pub struct TopicRestore {
     pub offset_gap: Option<u64>,
     /// Only describe the backup.
     pub dry_run: bool,
-    /// Proceed although the backup has losses.
+    /// Proceed although the backup has losses. Missing and damaged records become gaps.
     pub accept_loss: bool,
     /// Make a topic read-only if retention would delete some of its records at once.
     pub keep_expired: bool,
 }
 
-/// What the store has of a cluster. Once its restore has started, only the id and the losses are set.
+/// What the store has of a cluster. Once its restore has started, only the id, the losses and the report
+/// are set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterBackup {
@@ -64,6 +66,9 @@ pub struct ClusterBackup {
     pub losses: Vec<String>,
     /// The time up to which all topics with enabled uploads are complete.
     pub complete_to: Option<Timestamp>,
+    /// What the restored cluster lacks. [`RemoteStatus::reports`](super::RemoteStatus::reports) also has the
+    /// damage that the restore meets later.
+    pub report: Option<MoveReport>,
 }
 
 /// What the store has of a topic.
@@ -88,6 +93,8 @@ pub struct TopicBackup {
     pub notes: Vec<String>,
     /// For a deleted topic: what was uploaded, but would not be restored.
     pub losses: Vec<String>,
+    /// For a deleted topic: what the restored one lacks.
+    pub report: Option<MoveReport>,
 }
 
 impl ClusterRestore {
@@ -132,6 +139,7 @@ impl ClusterBackup {
             summary: wire.summary,
             notes: wire.notes,
             losses: wire.losses,
+            report: wire.report.map(MoveReport::from_proto),
             complete_to: wire.complete_time_ms.map(Timestamp),
         })
     }
@@ -148,6 +156,7 @@ impl TopicBackup {
             expiring_bytes: wire.expiring_bytes,
             notes: Vec::new(),
             losses: Vec::new(),
+            report: None,
             last_append: wire.last_append_time_ms.map(Timestamp),
         })
     }

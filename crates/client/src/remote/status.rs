@@ -6,6 +6,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicId, TopicName};
 
+use super::MoveReport;
 use crate::Error;
 use crate::mirrors::{topic_name, unless_empty};
 
@@ -27,6 +28,8 @@ pub struct RemoteStatus {
     pub is_restoring: bool,
     /// Whether this cluster owns that cluster's objects.
     pub has_taken_over: bool,
+    /// The reports of this cluster's restores, oldest first.
+    pub reports: Vec<MoveReport>,
 }
 
 /// A topic's use of the store.
@@ -106,6 +109,7 @@ impl RemoteStatus {
             restored_from: unless_empty(wire.restored_from),
             is_restoring: wire.is_restoring,
             has_taken_over: wire.has_taken_over,
+            reports: wire.reports.into_iter().map(MoveReport::from_proto).collect(),
         })
     }
 }

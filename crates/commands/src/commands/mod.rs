@@ -15,6 +15,7 @@ pub(crate) mod group;
 pub(crate) mod key;
 pub(crate) mod man;
 pub(crate) mod mirror;
+mod move_report;
 pub(crate) mod partition;
 pub(crate) mod produce;
 pub(crate) mod queue;

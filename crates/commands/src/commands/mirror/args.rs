@@ -62,6 +62,9 @@ pub(crate) struct CreateArgs {
     /// Copy the topics whose whole name matches this regular expression, including later ones
     #[arg(long, value_name = "REGEX")]
     pub(super) topics: String,
+    /// Leave out the topics whose whole name matches this regular expression
+    #[arg(long, value_name = "REGEX")]
+    pub(super) exclude: Option<String>,
     /// Copy the committed offsets of the consumer groups that match
     #[arg(long, value_name = "REGEX")]
     pub(super) groups: Option<String>,
@@ -77,9 +80,12 @@ pub(crate) struct CreateArgs {
     /// Apply each topic's retention here, instead of deleting what the source deletes
     #[arg(long)]
     pub(super) own_retention: bool,
-    /// Replace the settings of an existing mirror. Its topics stay
+    /// Replace the settings of an existing mirror. Its topics stay, also if the source was restored
     #[arg(long)]
     pub(super) replace: bool,
+    /// Copy promoted and diverged topics again, as after a failover test. Their own records move to TOPIC.diverged
+    #[arg(long)]
+    pub(super) recopy: bool,
 }
 
 /// Arguments of `mirror status`.
@@ -100,6 +106,9 @@ pub(crate) struct VerifyArgs {
     /// Topics to compare [default: all]
     #[arg(value_name = "TOPIC")]
     pub(super) topics: Vec<TopicName>,
+    /// Compare only the last 1000 offsets of each partition, as when the producers have stopped after a full run
+    #[arg(long)]
+    pub(super) quick: bool,
 }
 
 /// Some or all topics of a mirror.

@@ -3,9 +3,10 @@
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::mirrors::NewMirror;
-use tidelog_types::TopicName;
+use tidelog_types::{FeatureLevel, TopicName};
 
 use super::args::{AcceptArgs, CreateArgs, Named};
+use super::recopy::Verdicts;
 use crate::terminal::{Failure, Globals, Page, confirm, plural, warn};
 
 pub(super) async fn create(
@@ -20,8 +21,29 @@ pub(super) async fn create(
         .acls(args.acls)
         .users(args.users)
         .own_retention(args.own_retention)
-        .replace(args.replace);
-    let preview = args.mirror.open(client).create(new).await?;
+        .exclude(args.exclude.clone().unwrap_or_default())
+        .replace(args.replace)
+        .recopy(args.recopy);
+    // A broker of an earlier release would ignore the flags.
+    if (args.recopy || args.exclude.is_some())
+        && client.admin().cluster().await?.feature_level < FeatureLevel::REPORTS
+    {
+        let message =
+            format!("--exclude and --recopy need feature level {}", FeatureLevel::REPORTS);
+        return Err(Failure::new(message).next_step("run `tidelog cluster finalize-upgrade`"));
+    }
+    let mirror = args.mirror.open(client);
+    if args.recopy && !dry_run {
+        let existing = mirror.clone().dry_run(true).create(new.clone()).await?.existing;
+        let count = plural(existing.len() as u64, "existing topic");
+        let effect = Verdicts::new(&existing, true).effect();
+        confirm(globals, &format!("this makes {count} read-only to follow {name}, and {effect}"))?;
+    }
+    let preview = mirror.create(new).await?;
+    let mut verdicts = Verdicts::new(&preview.existing, args.recopy);
+    if !dry_run {
+        verdicts.apply(client).await?;
+    }
     let list =
         |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     let if_copied = |is_copied, text: String, flag: &str| {
@@ -47,19 +69,19 @@ pub(super) async fn create(
             globals.cluster_flags()
         ),
     };
-    let page = preview
-        .notes
-        .iter()
-        .fold(Page::new().properties(facts), Page::sentence)
-        .verdict(true, verdict);
+    let mut page = Page::new().properties(facts);
+    if !preview.existing.is_empty() {
+        page = verdicts.add_to(page, globals);
+    }
+    let page = preview.notes.iter().fold(page, Page::sentence).verdict(true, verdict);
     let item = json!({
         "name": name, "dry_run": dry_run, "source_cluster_id": preview.source_cluster_id,
         "topics": preview.topics, "partitions": preview.partitions, "groups": preview.groups,
         "subjects": preview.subjects, "acls": preview.acls, "users_to_create": preview.users_to_create,
-        "notes": preview.notes,
+        "notes": preview.notes, "existing": verdicts.to_json(),
     });
     globals.output().item("mirror.create", &item, |_| page)?;
-    Ok(())
+    verdicts.check("be continued")
 }
 
 pub(super) async fn accept(

@@ -3,6 +3,7 @@
 mod args;
 mod change;
 mod promote;
+mod recopy;
 mod rejoin;
 mod status;
 mod verify;

@@ -11,7 +11,10 @@ use tidelog_types::{ErrorCode, FeatureLevel};
 
 use super::args::{FailoverArgs, PromoteArgs, Selection};
 use super::status::{add_partitions, omissions_json, topics_json};
-use crate::terminal::{Failure, Globals, Page, Waiting, confirm, note_differences, plural, warn};
+use crate::commands::move_report;
+use crate::terminal::{
+    Failure, Globals, Page, Waiting, Zone, confirm, note_differences, plural, warn,
+};
 
 /// How often a waiting promotion is requested again. Dry runs are not enough, because the first
 /// request may have failed to make the source read-only.
@@ -40,7 +43,7 @@ pub(super) async fn promote(
             if failure.is(ErrorCode::PolicyViolation) {
                 return failure;
             }
-            failure.next_step("run the command again; a Tidelog source may stay read-only until then, or until you run `tidelog topic mode TOPIC --writable` there")
+            failure.next_step("run the command again, because a Tidelog source may stay read-only until then; to give up the promotion of a topic that `tidelog mirror status` shows as not promoted, run `tidelog topic mode TOPIC --writable` at the source")
         })?;
     }
     let verdict = match &promotion.waiting_for {
@@ -119,7 +122,13 @@ pub(super) async fn fail_over(
 fn loss(promotion: &Promotion) -> String {
     let topics = plural(promotion.topics.len() as u64, "topic");
     let lag = plural(promotion.topics.iter().map(|topic| topic.lag_records).sum(), "record");
-    format!("{topics} with a last known lag of {lag}, and without any later records")
+    match promotion.report.as_ref().and_then(|report| report.complete_to) {
+        Some(time) => format!(
+            "{topics} with a last known lag of {lag}, giving up any record since {} that has not arrived",
+            Zone::Utc.show(time)
+        ),
+        None => format!("{topics} with a last known lag of {lag}, and without any later records"),
+    }
 }
 
 impl<'a> Report<'a> {
@@ -155,9 +164,14 @@ impl<'a> Report<'a> {
             "name": named.name, "dry_run": named.dry_run, "waiting_for": promotion.waiting_for,
             "warnings": promotion.warnings, "left_out": omissions_json(&promotion.left_out),
             "topics": topics_json(&promotion.topics),
+            "report": promotion.report.as_ref().map(move_report::to_json),
         });
-        let page = add_partitions(Page::new(), &promotion.topics)
-            .verdict(promotion.waiting_for.is_none() && open.is_empty(), verdict);
-        Ok(globals.output().item(kind, &item, |_| page)?)
+        let page = |zone| {
+            let page = add_partitions(Page::new(), &promotion.topics);
+            let add = |page, report| move_report::add(page, report, zone);
+            let page = promotion.report.iter().fold(page, add);
+            page.verdict(promotion.waiting_for.is_none() && open.is_empty(), verdict)
+        };
+        Ok(globals.output().item(kind, &item, page)?)
     }
 }

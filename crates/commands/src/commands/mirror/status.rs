@@ -9,6 +9,7 @@ use tidelog_client::mirrors::{MirrorPartition, MirrorStatus, MirrorTopic, Omissi
 use tidelog_types::Offset;
 
 use super::args::StatusArgs;
+use crate::commands::move_report;
 use crate::terminal::{Column, Failure, Globals, Page, or_dash};
 
 const TOPICS: &[Column] = &[
@@ -34,23 +35,27 @@ pub(super) async fn run(
     client: &Client,
     args: &StatusArgs,
 ) -> Result<(), Failure> {
-    let add = |page, mirror: &MirrorStatus| add_mirror(page, mirror, args.partitions);
+    let add = |page, mirror: &MirrorStatus, zone| {
+        move_report::add_stored(add_mirror(page, mirror, args.partitions), &mirror.reports, zone)
+    };
     if let Some(name) = &args.name {
         let mirror = client.mirror(name).status().await?;
-        return Ok(globals
-            .output()
-            .item("mirror.status", &mirror_json(&mirror), |_| add(Page::new(), &mirror))?);
+        return Ok(globals.output().item("mirror.status", &mirror_json(&mirror), |zone| {
+            add(Page::new(), &mirror, zone)
+        })?);
     }
     let mirrors = client.list_mirrors().await?;
-    let page = if mirrors.is_empty() {
-        Page::new().sentence("the cluster has no mirrors")
-    } else {
-        mirrors.iter().fold(Page::new(), add)
+    let page = |zone| {
+        if mirrors.is_empty() {
+            Page::new().sentence("the cluster has no mirrors")
+        } else {
+            mirrors.iter().fold(Page::new(), |page, mirror| add(page, mirror, zone))
+        }
     };
     globals.output().items(
         "mirror.status",
         &Vec::from_iter(mirrors.iter().map(mirror_json)),
-        |_| page,
+        page,
     )?;
     Ok(())
 }
@@ -61,10 +66,14 @@ fn add_mirror(page: Page, mirror: &MirrorStatus, with_partitions: bool) -> Page 
         (pattern, Some(age)) => format!("{pattern} (offsets copied {} ago)", seconds(age)),
         (pattern, None) => pattern.to_owned(),
     };
+    let topics = match &*mirror.excluded_topic_pattern {
+        "" => mirror.topic_pattern.clone(),
+        excluded => format!("{} (except {excluded})", mirror.topic_pattern),
+    };
     let facts = [
         ("state", mirror.state.clone()),
         ("source cluster", mirror.source_cluster_id.clone()),
-        ("topics", mirror.topic_pattern.clone()),
+        ("topics", topics),
         ("groups", groups),
     ];
     let row = |topic: &MirrorTopic| {
@@ -144,6 +153,8 @@ fn mirror_json(mirror: &MirrorStatus) -> Value {
         "topic_pattern": mirror.topic_pattern, "group_pattern": mirror.group_pattern,
         "offsets_age_ms": millis(mirror.offsets_age), "problems": mirror.problems, "notes": mirror.notes,
         "topics": topics_json(&mirror.topics), "left_out": omissions_json(&mirror.left_out),
+        "excluded_topic_pattern": mirror.excluded_topic_pattern,
+        "reports": Vec::from_iter(mirror.reports.iter().map(move_report::to_json)),
     })
 }
 
@@ -173,6 +184,7 @@ fn partition_json(partition: &MirrorPartition) -> Value {
         "partition": partition.partition.0, "log": partition.log.as_ref().map(range_json),
         "source_end": partition.source_end.map(|end| end.0), "lag_records": partition.lag_records,
         "lag_ms": millis(partition.lag), "problem": partition.problem, "stopped": partition.is_stopped,
+        "deleted": partition.is_deleted,
         "lost": partition.lost.as_ref().map(range_json),
         "handover": partition.handover.as_ref().map(range_json),
     })

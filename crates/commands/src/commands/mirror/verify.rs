@@ -2,13 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::mirrors::{Mirror, MirrorPartition, StateComparison};
-use tidelog_types::{ErrorCode, TopicPartition};
+use tidelog_types::{ErrorCode, Offset, TopicPartition};
 
 use super::args::VerifyArgs;
 use super::status::copied;
@@ -16,6 +17,8 @@ use crate::terminal::progress::Step;
 use crate::terminal::{Column, Failure, Globals, Page, Waiting, chain, or_dash, plural, warn};
 
 const CONCURRENCY: usize = 4;
+/// How many offsets of each partition `--quick` compares.
+const QUICK_OFFSETS: u64 = 1_000;
 /// How long a failing source is retried, so that a leader change does not end a long comparison.
 const RETRY_FOR: Duration = Duration::from_secs(20);
 const COLUMNS: &[Column] = &[
@@ -48,7 +51,7 @@ pub(super) async fn run(
     let partitions = partitions(&state);
     let total = partitions
         .iter()
-        .filter_map(|(_, status)| copied(status))
+        .filter_map(|(_, status)| compared(status, args.quick))
         .map(|range| range.end.0.saturating_sub(range.start.0))
         .sum();
     let progress = RefCell::new((Step::new("offsets", total), 0));
@@ -57,8 +60,9 @@ pub(super) async fn run(
         *done += offsets;
         step.reach(*done);
     };
-    let comparisons =
-        partitions.iter().map(|(partition, status)| compare(&mirror, partition, status, advance));
+    let comparisons = partitions
+        .iter()
+        .map(|(partition, status)| compare(&mirror, partition, status, args.quick, advance));
     let results: Vec<_> = stream::iter(comparisons).buffered(CONCURRENCY).try_collect().await?;
     let (step, done) = progress.into_inner();
     step.end(done);
@@ -83,7 +87,7 @@ pub(super) async fn run(
     }
     let different = differences(&state, &results);
     if different.is_none() {
-        page = page.sentence(coverage(&state)).verdict(true, verdict(&results));
+        page = page.sentence(coverage(&state)).verdict(true, verdict(&results, args.quick));
     }
     globals.output().items("mirror.verify", &results, |_| page)?;
     different.map_or(Ok(()), |what| Err(Failure::new(format!("the clusters differ in {what}"))))
@@ -96,7 +100,7 @@ fn coverage(state: &StateComparison) -> String {
     format!("compared: {}", state.compared.join(", "))
 }
 
-fn verdict(results: &[Verified]) -> String {
+fn verdict(results: &[Verified], is_quick: bool) -> String {
     let sum = |count: fn(&Verified) -> u64| results.iter().map(count).sum();
     let equal = plural(sum(|result| result.equal), "record");
     let others = [
@@ -110,7 +114,9 @@ fn verdict(results: &[Verified]) -> String {
             .filter(|(count, _)| *count > 0)
             .map(|(count, what)| format!("; {count} {what}")),
     );
-    if others.is_empty() {
+    if is_quick {
+        format!("the last {equal} compared and equal{others}")
+    } else if others.is_empty() {
         format!("both clusters have the same {equal}")
     } else {
         format!("{equal} compared and equal{others}")
@@ -150,10 +156,17 @@ fn differences(state: &StateComparison, results: &[Verified]) -> Option<String> 
     (!different.is_empty()).then(|| different.join(", "))
 }
 
+/// The offsets of a partition to compare, unless it has no leader.
+fn compared(status: &MirrorPartition, is_quick: bool) -> Option<Range<Offset>> {
+    let Range { start, end } = copied(status)?;
+    Some(if is_quick { start.max(Offset(end.0.saturating_sub(QUICK_OFFSETS))) } else { start }..end)
+}
+
 async fn compare(
     mirror: &Mirror,
     partition: &TopicPartition,
     status: &MirrorPartition,
+    is_quick: bool,
     advance: impl Fn(u64),
 ) -> Result<Verified, Failure> {
     let mut result = Verified {
@@ -162,8 +175,13 @@ async fn compare(
         lag_records: status.lag_records,
         ..Verified::default()
     };
-    let mut range =
-        copied(status).ok_or_else(|| Failure::new(format!("{partition} has no leader")))?;
+    let mut range = compared(status, is_quick)
+        .ok_or_else(|| Failure::new(format!("{partition} has no leader")))?;
+    // The state names such a topic, and says whether the source has a new one.
+    if status.is_deleted {
+        advance(range.end.0.saturating_sub(range.start.0));
+        return Ok(result);
+    }
     let mut page = retry(partition, async || mirror.verify(partition, range.clone()).await).await?;
     loop {
         advance(page.next.min(range.end).0.saturating_sub(range.start.0));

@@ -3,13 +3,18 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
-use tidelog_client::remote::{CheckOptions, Checked, Remote, RemoteStatus};
+use tidelog_client::remote::{CheckOptions, Checked, Remote, RemotePartition, RemoteStatus};
 use tidelog_types::{Offset, Timestamp, TopicPartition};
 
 use super::{Selection, at_leader, if_supported, partitions, size};
 use crate::terminal::progress::bar;
-use crate::terminal::{Exit, Failure, Globals, Page, Zone, plural};
+use crate::terminal::{Exit, Failure, Globals, Page, Zone, confirm, plural};
+
+/// How many partitions are checked at once. A check mostly waits for the store, and a broker takes twice as
+/// many admin calls.
+const CONCURRENCY: usize = 32;
 
 /// Arguments of `remote check`.
 #[derive(Args, Debug)]
@@ -25,6 +30,9 @@ pub(crate) struct CheckArgs {
     /// Let the repair use listed objects that no checksum ties to the log, as in a backup of an earlier release
     #[arg(long, requires = "repair")]
     trust_listing: bool,
+    /// Turn the records that the repair cannot recover into a gap, which readers skip
+    #[arg(long, requires = "repair")]
+    accept_loss: bool,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -34,6 +42,7 @@ struct Report {
     unreferenced: u64,
     problems: Vec<String>,
     repaired: Vec<String>,
+    lost: Vec<String>,
     orphaned: Vec<String>,
     /// The time up to which a restore would be complete.
     complete_to_ms: Option<i64>,
@@ -49,20 +58,31 @@ pub(super) async fn run(
     options.read = args.read;
     options.repair = args.repair;
     options.trust_listing = args.trust_listing;
+    options.accept_loss = args.accept_loss;
+    if args.accept_loss {
+        confirm(globals, "this permanently gives up the records that the repair cannot recover")?;
+    }
     let progress =
         bar("checking", partitions(&topics).map(|(_, partition)| partition.objects).sum());
     let mut report = Report::default();
     if url.is_some() && args.repair && if_supported(remote.claim_store().await)? == Some(true) {
         report.repaired.push("the object store was emptied or replaced".to_owned());
     }
-    for (name, status) in partitions(&topics) {
+    let check = async |(name, status): (TopicPartition, &RemotePartition)| {
+        let mut parts = Vec::new();
         let mut next = Some(Offset::ZERO);
         while let Some(from) = next {
             let checked = at_leader(&name, status, remote.check(&name, from, options)).await?;
             next = checked.next;
             progress.inc(checked.objects);
-            report.add(&name, checked);
+            parts.push(checked);
         }
+        Ok::<_, Failure>((name, parts))
+    };
+    let checks = Vec::from_iter(partitions(&topics).map(|partition| Box::pin(check(partition))));
+    let mut checks = stream::iter(checks).buffered(CONCURRENCY);
+    while let Some((name, parts)) = checks.try_next().await? {
+        parts.into_iter().for_each(|checked| report.add(&name, checked));
     }
     if url.is_some()
         && args.selection.topics.is_empty()
@@ -85,6 +105,7 @@ impl Report {
         self.unreferenced += checked.unreferenced;
         self.problems.extend(checked.problems.into_iter().map(named));
         self.repaired.extend(checked.repaired.into_iter().map(named));
+        self.lost.extend(checked.lost.into_iter().map(named));
         self.orphaned.extend(checked.orphaned);
     }
 
@@ -94,6 +115,7 @@ impl Report {
             format!("object {name} has records that its partition has lost, and is kept")
         });
         let page = repaired
+            .chain(self.lost.iter().map(|line| format!("now a gap: {line}")))
             .chain(orphaned)
             .chain(self.problems.iter().cloned())
             .chain(self.complete_to_ms.map(|ms| {
@@ -106,7 +128,7 @@ impl Report {
         let checked =
             format!("checked {} with {}", plural(self.objects, "object"), size(self.bytes));
         let advice = if was_repair {
-            "bring the objects back, or trim the partitions past them"
+            "bring the objects back, or add --accept-loss to let readers skip their records"
         } else {
             "run the command again with --repair"
         };

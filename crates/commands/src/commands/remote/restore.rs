@@ -6,12 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 use tidelog_client::remote::{
-    ClusterBackup, ClusterRestore, Remote, RemoteTopic, TopicBackup, TopicRestore,
+    ClusterBackup, ClusterRestore, MoveReport, Remote, RemoteTopic, TopicBackup, TopicRestore,
 };
 use tidelog_types::{ErrorCode, TopicId, TopicName};
 
 use super::status::problems;
 use super::{partitions, size};
+use crate::commands::move_report;
 use crate::connection::connect;
 use crate::terminal::{
     Column, Exit, Failure, Globals, Page, Waiting, Zone, confirm, or_dash, parse_duration, plural,
@@ -20,7 +21,7 @@ use crate::terminal::{
 /// Arguments of `cluster restore`.
 #[derive(Args, Debug)]
 pub(crate) struct ClusterArgs {
-    /// The lost cluster's object store, which must be the remote.url of this cluster's brokers
+    /// The lost cluster's object store, which must be the remote.url or remote.rehearsal_url of this cluster's brokers
     #[arg(long, value_name = "URL")]
     from: Option<String>,
     /// The id of the lost cluster, if the store has several
@@ -29,7 +30,7 @@ pub(crate) struct ClusterArgs {
     /// Own the lost cluster's objects, so that retention deletes them; leave it out for a rehearsal
     #[arg(long)]
     take_over: bool,
-    /// Give the groups the offsets from when all topics were complete, so that they repeat input whose output was lost
+    /// Give the groups the offsets from when all topics were complete, so that they repeat input whose output was lost; also works after the restore
     #[arg(long)]
     rewind_groups: bool,
     #[command(flatten)]
@@ -56,7 +57,7 @@ struct Options {
     /// Offsets that each partition skips, so that those of lost records are not reused; the default is 1000000000
     #[arg(long, value_name = "N")]
     offset_gap: Option<u64>,
-    /// Proceed although uploads are missing, or although the source has uploaded more since the restore
+    /// Proceed although uploads are missing or damaged, which become gaps, or although the source has uploaded more since the restore
     #[arg(long)]
     accept_loss: bool,
     /// Make a topic read-only if retention would delete some of its records at once
@@ -103,7 +104,8 @@ pub(crate) async fn cluster(globals: &Globals, args: ClusterArgs) -> Result<Exit
         if !globals.yes {
             eprintln!("{}", cluster_page(&backup, Zone::Utc).to_plain());
         }
-        confirm(globals, &format!("this restores cluster {id}{ownership}"))?;
+        let rewind = if args.rewind_groups { ", and rewinds its groups" } else { "" };
+        confirm(globals, &format!("this restores cluster {id}{ownership}{rewind}"))?;
         restore.cluster_id = Some(id.clone());
         restore.dry_run = false;
         let started = remote.restore_cluster(&restore).await?;
@@ -111,7 +113,8 @@ pub(crate) async fn cluster(globals: &Globals, args: ClusterArgs) -> Result<Exit
         if started.metadata_time.is_some() {
             backup = started;
         }
-        wait(&remote, &[], args.options.wait).await?;
+        let reports = wait(&remote, &[], args.options.wait).await?;
+        backup.report = reports.into_iter().rfind(|report| report.source == *id).or(backup.report);
         let advice = if args.take_over {
             ""
         } else {
@@ -124,11 +127,15 @@ pub(crate) async fn cluster(globals: &Globals, args: ClusterArgs) -> Result<Exit
         "cluster_id": id, "dry_run": args.options.dry_run, "metadata_time_ms": backup.metadata_time.map(|time| time.0),
         "summary": backup.summary, "notes": backup.notes, "topics": Vec::from_iter(backup.topics.iter().map(topic_json)),
         "losses": backup.losses, "complete_to_ms": backup.complete_to.map(|time| time.0),
+        "report": backup.report.as_ref().map(move_report::to_json),
     });
+    // A repeated command has restored nothing, so the losses of the first one are not its own.
+    let report = backup.report.as_ref().filter(|_| !is_repeated);
+    let has_losses = has_losses(&backup.losses, report);
     globals.output().item("cluster.restore", &item, |zone| {
-        conclude(cluster_page(&backup, zone), &backup.losses, verdict)
+        conclude(cluster_page(&backup, zone), has_losses, verdict)
     })?;
-    Ok(args.options.exit_code(&backup.losses))
+    Ok(args.options.exit_code(has_losses))
 }
 
 pub(crate) async fn topic(globals: &Globals, args: TopicArgs) -> Result<ExitCode, Failure> {
@@ -141,26 +148,33 @@ pub(crate) async fn topic(globals: &Globals, args: TopicArgs) -> Result<ExitCode
     restore.keep_expired = args.options.keep_expired;
     restore.dry_run = args.options.dry_run;
     let backup = remote.restore_topic(&args.topic, &restore).await;
-    let backup = backup.map_err(|err| {
+    let mut backup = backup.map_err(|err| {
         Failure::from(err)
             .next_step_for(ErrorCode::TopicAlreadyExists, "choose another name with --as")
     })?;
     let mut verdict = format!("topic {} can be restored", backup.name);
     if !restore.dry_run {
-        wait(&remote, std::slice::from_ref(&backup.name), args.options.wait).await?;
+        let reports = wait(&remote, std::slice::from_ref(&backup.name), args.options.wait).await?;
+        let stored = reports.into_iter().rfind(|report| report.source == backup.name.as_str());
+        backup.report = stored.or(backup.report);
         verdict =
             format!("restored topic {}, without its queues and committed offsets", backup.name);
     }
-    let item = json!({"dry_run": restore.dry_run, "topic": topic_json(&backup), "notes": backup.notes, "losses": backup.losses});
+    let item = json!({
+        "dry_run": restore.dry_run, "topic": topic_json(&backup), "notes": backup.notes,
+        "losses": backup.losses, "report": backup.report.as_ref().map(move_report::to_json),
+    });
+    let has_losses = has_losses(&backup.losses, backup.report.as_ref());
     globals.output().item("topic.restore", &item, |zone| {
         let page = Page::new().table(TOPICS, [row(&backup, zone)]);
+        let page = backup.notes.iter().fold(page, Page::sentence);
         conclude(
-            backup.notes.iter().chain(&backup.losses).fold(page, Page::sentence),
-            &backup.losses,
+            add_losses(page, &backup.losses, backup.report.as_ref(), zone),
+            has_losses,
             verdict,
         )
     })?;
-    Ok(args.options.exit_code(&backup.losses))
+    Ok(args.options.exit_code(has_losses))
 }
 
 impl Options {
@@ -172,28 +186,38 @@ impl Options {
         })
     }
 
-    fn exit_code(&self, losses: &[String]) -> ExitCode {
-        if losses.is_empty() || self.accept_loss {
-            ExitCode::SUCCESS
-        } else {
-            Exit::Unhealthy.into()
-        }
+    fn exit_code(&self, has_losses: bool) -> ExitCode {
+        if has_losses && !self.accept_loss { Exit::Unhealthy.into() } else { ExitCode::SUCCESS }
     }
 }
 
-fn conclude(page: Page, losses: &[String], verdict: String) -> Page {
-    page.verdict(
-        losses.is_empty(),
-        if losses.is_empty() { verdict } else { format!("with the losses above: {verdict}") },
-    )
+/// A report also has the damage that only the download of a compacted topic has shown.
+fn has_losses(previewed: &[String], report: Option<&MoveReport>) -> bool {
+    !previewed.is_empty() || report.is_some_and(|report| !report.losses.is_empty())
 }
 
-async fn wait(remote: &Remote, topics: &[TopicName], timeout: Duration) -> Result<(), Failure> {
+fn add_losses(page: Page, previewed: &[String], report: Option<&MoveReport>, zone: Zone) -> Page {
+    let is_reported = |loss: &&String| report.is_some_and(|report| report.losses.contains(loss));
+    let page = previewed.iter().filter(|loss| !is_reported(loss)).fold(page, Page::sentence);
+    report.into_iter().fold(page, |page, report| move_report::add(page, report, zone))
+}
+
+fn conclude(page: Page, has_losses: bool, verdict: String) -> Page {
+    let verdict = if has_losses { format!("with the losses above: {verdict}") } else { verdict };
+    page.verdict(!has_losses, verdict)
+}
+
+/// Returns the cluster's reports once the restore has finished.
+async fn wait(
+    remote: &Remote,
+    topics: &[TopicName],
+    timeout: Duration,
+) -> Result<Vec<MoveReport>, Failure> {
     let mut waiting = Waiting::new(timeout);
     loop {
         let status = remote.status(topics).await?;
         if !status.is_restoring && !status.topics.iter().any(RemoteTopic::is_restoring) {
-            return Ok(());
+            return Ok(status.reports);
         }
         let done =
             partitions(&status.topics).filter(|(_, partition)| !partition.is_restoring).count();
@@ -209,17 +233,16 @@ async fn wait(remote: &Remote, topics: &[TopicName], timeout: Duration) -> Resul
 
 fn cluster_page(backup: &ClusterBackup, zone: Zone) -> Page {
     let Some(time) = backup.metadata_time else {
-        return backup.losses.iter().fold(Page::new(), Page::sentence);
+        return add_losses(Page::new(), &backup.losses, backup.report.as_ref(), zone);
     };
     let page = Page::new().properties([
         ("metadata of", zone.show(time)),
         ("contents", backup.summary.clone()),
         ("complete to", or_dash(backup.complete_to.map(|time| zone.show(time)))),
     ]);
-    backup.notes.iter().chain(&backup.losses).fold(
-        page.table(TOPICS, backup.topics.iter().map(|topic| row(topic, zone))),
-        Page::sentence,
-    )
+    let page = page.table(TOPICS, backup.topics.iter().map(|topic| row(topic, zone)));
+    let page = backup.notes.iter().fold(page, Page::sentence);
+    add_losses(page, &backup.losses, backup.report.as_ref(), zone)
 }
 
 fn row(topic: &TopicBackup, zone: Zone) -> Vec<String> {

@@ -9,6 +9,7 @@ use tidelog_client::remote::{Remote, RemotePartition, RemoteStatus, RemoteTopic}
 use tidelog_types::Offset;
 
 use super::{Selection, partitions, size};
+use crate::commands::move_report;
 use crate::terminal::{Column, Failure, Globals, Page, Zone, or_dash};
 
 /// Arguments of `remote status`.
@@ -107,6 +108,7 @@ fn page(status: &RemoteStatus, with_partitions: bool, zone: Zone) -> Page {
             }),
         );
     }
+    let page = move_report::add_stored(page, &status.reports, zone);
     problems(status).fold(page, |page, problem| page.verdict(false, problem))
 }
 
@@ -143,6 +145,7 @@ fn status_json(status: &RemoteStatus) -> Value {
         "url": status.url, "topics": Vec::from_iter(topics), "deleted": Vec::from_iter(deleted),
         "problems": status.problems, "restored_from": status.restored_from,
         "restoring": status.is_restoring, "taken_over": status.has_taken_over,
+        "reports": Vec::from_iter(status.reports.iter().map(move_report::to_json)),
     })
 }
 
