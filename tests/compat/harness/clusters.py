@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
@@ -111,8 +111,12 @@ class Tidelog(Cluster):
         urls = (
             f"http://{self.listeners['http'][broker]}/metrics" for broker in brokers or self.ids
         )
-        pages = "".join(urlopen(url, timeout=TIMEOUT_S).read().decode() for url in urls)
+        requests = (Request(url, headers=self._metrics_login()) for url in urls)
+        pages = "".join(urlopen(each, timeout=TIMEOUT_S).read().decode() for each in requests)
         return sum(map(float, re.findall(rf"^{name}(?:{{.*}})? (.+)$", pages, re.MULTILINE)))
+
+    def _metrics_login(self) -> dict[str, str]:
+        return {}
 
     def _is_healthy(self) -> bool:
         return self.cli.succeeds("cluster", "health")

@@ -73,7 +73,7 @@ password = "{ADMIN_TOKEN}"
         self.sync()
 
     def delete_mirror(self):
-        """Also deletes the copies, which the next mirror would not continue."""
+        """Also deletes the copies, which the next mirror would continue."""
         copies = " ".join(topic["name"] for topic in self.status()["topics"])
         self.run(f"mirror delete {self.source.name}", f"topic delete {copies}")
 
@@ -99,6 +99,13 @@ password = "{ADMIN_TOKEN}"
 
     def status(self):
         return self.query(f"mirror status {self.source.name}")
+
+    def alarms(self):
+        """The mirror warnings of `cluster health`, and the metrics of the alerts that fire."""
+        health = json.loads(self.admin.run("cluster health -o json", check=False).stdout)["item"]
+        names = [f"tidelog_mirror_{name}" for name in ("problems", "stopped_partitions")]
+        warnings = [warning for warning in health["warnings"] if "mirror " in warning]
+        return warnings + [name for name in names if self.metric(name)]
 
     def fail_over(self, flags=""):
         """Kills the source first."""

@@ -51,9 +51,13 @@ def test_a_topic_that_the_source_deleted_is_kept_and_reported(east, west, is_rec
     if is_recreated:
         east.run("topic create orders -p 1")
         east.produce("orders", "xy")
-    assert "orders" in west.differences()
-    assert "orders" in west.error("mirror promote east --all --wait 10s")
-    assert {item["topic"] for item in west.fail_over()["left_out"]} == {"orders"}
+        assert "orders" in west.differences()
+        assert "orders" in west.error("mirror promote east --all --wait 10s")
+        assert "topic:orders" in west.error("mirror failover east --all")
+    else:
+        assert "orders was deleted at the source" in west.stderr("mirror verify east")
+    consent = "--accept topic:orders" * is_recreated
+    assert {item["topic"] for item in west.fail_over(consent)["left_out"]} == {"orders"}
     assert west.consume("orders") == ["a"]
 
 

@@ -181,6 +181,9 @@ sasl = {{ mechanism = "PLAIN", username = "admin", password = "{ADMIN_TOKEN}" }}
         found = self.values(topic)
         assert sorted(found) == sorted(values), f"{topic} has {found}"
 
+    def _metrics_login(self) -> dict[str, str]:
+        return {"Authorization": f"Bearer {ADMIN_TOKEN}"}
+
     def _settings(self, broker: int) -> str:
         return f"""{super()._settings(broker)}\
 groups.coordinators = 1

@@ -140,14 +140,14 @@ def test_the_controller_notices_an_emptied_bucket_and_a_repair_fills_it(new_site
 
 
 @pytest.mark.slow
-def test_a_used_rehearsal_takes_no_new_options_and_does_not_take_over(new_site, directory):
+def test_a_used_rehearsal_does_not_take_over(new_site, directory):
     with new_site(directory, size=1) as lost:
         for topic in ("deleted", "kept", "trimmed"):
             upload(lost, lost.topic(name=topic), 0)
     with new_site(directory, size=1) as drill:
         restore = ["cluster", "restore", "-y"]
         drill.cli.run(*restore)
-        assert "did not rewind" in drill.cli.error(*restore, "--rewind-groups")
+        assert "by an earlier command" in drill.cli.run(*restore, "--rewind-groups")
         drill.cli.run("topic", "delete", "deleted", "-y")
         drill.cli.run("topic", "trim", "trimmed", "--before", 60, "-y")
         assert "here: deleted, trimmed" in drill.cli.error(*restore, "--take-over")

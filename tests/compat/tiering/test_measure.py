@@ -8,6 +8,7 @@ import pytest
 from harness.processes import TIMEOUT_S, run
 from harness.relay import Relay
 
+from .gateway import Gateway
 from .sites import DOWNLOADED, Tiered
 from .stores import Seaweed
 
@@ -141,3 +142,16 @@ def test_a_broker_with_ten_times_the_remote_data(directory, new_site, report):
                 f"first read after {elapsed:.2f} s, {memory / MIB:.1f} MiB resident, "
                 f"checkpoint {max(site.file_sizes('events', 1, '.start'))} bytes"
             )
+
+
+def test_a_check_of_1000_partitions_with_30_ms_per_request(new_site, tmp_path, report):
+    with Gateway(tmp_path) as store, new_site(store, size=1) as site:
+        topics = [site.topic({"remote.upload.interval.ms": 3_600_000}, partitions=100) for _ in range(10)]
+        for topic in topics:
+            site.cli.run("produce", topic, "-K", ":", stdin="".join(f"{n}:x\n" for n in range(2_000)))
+        site.cli.run("remote", "flush")
+        store.rule = lambda _: time.sleep(0.03)
+        checked = {}
+        elapsed = seconds(lambda: checked.update(site.check()))
+        assert (checked["objects"], checked["problems"]) == (1_000, [])
+        report(f"remote check: {elapsed:.1f} s")

@@ -7,6 +7,9 @@ modules named after their subjects. `inventory` says which kinds of state each p
 Steps name records by their values, because a move may change offsets. Ids, offsets and times differ
 between the source and the twin, so `identities` compares those with the source instead.
 
+`reports` checks what the operator is told: each loss is in the move's report and was an alarm
+before, and nothing else is. `damage` and `namesakes` add losses to check that with.
+
 `TWIN_SEEDS=0..200` selects the seeds, with an exclusive end. A seed determines its history and its
 route, so `TWIN_SEEDS=17..18` repeats one. A failure names a file with all observations.
 

@@ -42,6 +42,8 @@ class Experiment(ExitStack):
         self.separation = None
         # The clients that stayed at a former site. Their observations are saved, but not compared.
         self.strays = []
+        # The report of the last restore, promotion or failover.
+        self.last_report = None
 
     def start(self, seeds):
         self.site, self.twin_site = in_parallel(self.new_site, [None, None])
@@ -63,13 +65,14 @@ class Experiment(ExitStack):
         store = store or self.enter_context(Directory(self.new_folder("store")))
         return self.enter_context(Site(self.new_folder("site"), self._binary, store))
 
-    def restore(self, lost):
+    def restore(self, lost, flags=""):
         """Kills a site, and returns a new one that is restored from its store."""
         cluster = lost.call("DescribeCluster").cluster_id
         lost.kill()
         site = self.new_site(lost.store)
         shutil.copytree(lost.folder / "sources", site.folder / "sources", dirs_exist_ok=True)
-        site.admin.run(f"cluster restore --cluster {cluster} --take-over -y")
+        done = site.admin.query(f"cluster restore --cluster {cluster} --take-over {flags} -y")
+        self.last_report = done["report"]
         return site
 
     def switch_to(self, site):

@@ -11,7 +11,7 @@ NEVER_CARRIED = {"producers", "group-members", "queue-leases", "queue-ttls", "br
 KINDS = {"topic-ids", "group-offsets", "queue-history", "mirrors"}.union(
     RECORDS, POSITIONS, TOPICS, QUEUES, CLUSTER, NEVER_CARRIED
 )
-MIRRORED = {"offsets", "partitions", "topic-configs", "group-offsets"}.union(
+MIRRORED = {"offsets", "partitions", "topic-configs", "write-modes", "group-offsets"}.union(
     RECORDS, QUEUES, SECURITY, {"schemas", "schema-history"}
 )
 

@@ -12,7 +12,7 @@ from harness.grpcio import EARLIEST
 from harness.processes import TIMEOUT_S, wait_until
 from routes.brokers import ADMIN_TOKEN
 
-from . import records, topics
+from . import records, reports, topics
 from .conflicts import CONTESTED
 
 SELECTION = "--topics 'h.*' --groups 'h.*' --schemas --users --acls"
@@ -22,12 +22,15 @@ ALL = f"--all --wait {TIMEOUT_S / 2:.0f}s -y"
 class Mirror:
     """Copies the experiment's current site to `standby`."""
 
-    def __init__(self, experiment, standby):
+    def __init__(self, experiment, standby, name=None):
         self._experiment = experiment
         self._accepted = set()
         self.source = source = experiment.site
         self.standby = standby
-        self.name = source.folder.name
+        self.name = name or source.folder.name
+        # The topics that both sites have created, and those among them that have records.
+        self.namesakes = set()
+        self.lacking = set()
         login = f'username = "admin", password = "{ADMIN_TOKEN}"'
         (standby.folder / f"sources/{self.name}.toml").write_text(f"""\
 bootstrap = ["{source.address("kafka")}"]
@@ -46,8 +49,10 @@ registry = {{ url = "http://{source.address("registry")}", {login} }}
         assert not (check and done.returncode), f"{line}: {done.stderr}"
         return done
 
-    def create(self):
-        self.run("create", f"{SELECTION} -y")
+    def create(self, flags=""):
+        """Returns the result for each existing topic by name."""
+        (done,) = _items(self.run("create", f"{SELECTION} {flags} -y"))
+        return {topic["name"]: topic["result"] for topic in done["existing"]}
 
     def verify(self):
         """Compares the sites, after a pass that copies everything but records."""
@@ -68,17 +73,31 @@ registry = {{ url = "http://{source.address("registry")}", {login} }}
             raise TimeoutError(f"{error} of {incomplete}") from None
         if done.returncode:
             self._check_differences(done)
+        reports.expect_alarms(self._experiment, self, self.lacking)
 
     def promote(self):
+        began_ms = reports.now_ms()
+
         def attempt():
-            done = self.run("promote", ALL, check=False)
+            done = self.run("promote", f"{ALL} {self._consent()}", check=False)
             assert not done.returncode or self._repair(done), done.stderr
-            return not done.returncode
+            return not done.returncode and done
 
-        wait_until(attempt, "the promotion", 2 * TIMEOUT_S)
+        done = wait_until(attempt, "the promotion", 2 * TIMEOUT_S)
+        self._check_report(done, began_ms, losses=[], groups_ahead=[])
+        for name in self._copies().keys() - self.source.topics().keys():
+            if not is_named(name, done.stderr):
+                self._experiment.report("partitions", "deleted, but promoted unnamed", name)
+            self.delete_copy(name)
 
-    def fail_over(self):
-        self.run("failover", ALL)
+    def fail_over(self, synchronized_ms):
+        if self.lacking:
+            refusal = self.run("failover", ALL, check=False).stderr
+            for name in self.lacking:
+                if f"--accept 'topic:{name}'" not in refusal:
+                    self._experiment.report("records", "left behind without consent", name)
+        done = self.run("failover", f"{ALL} {self._consent()}")
+        self._check_report(done, synchronized_ms - reports.STALENESS_MS)
 
     def rejoin(self):
         """Returns the result for each topic by name, and the warnings."""
@@ -106,6 +125,17 @@ registry = {{ url = "http://{source.address("registry")}", {login} }}
             if partition.log.start > start
         }
 
+    def _consent(self):
+        return " ".join(f"--accept topic:{name}" for name in self.lacking)
+
+    def _check_report(self, done, since_ms, **expected):
+        report = self._experiment.last_report = _items(done)[0]["report"]
+        stored = _items(self.run("status"))[0]["reports"]
+        expected["topics_left_behind"] = self.namesakes
+        reports.check(self._experiment, report, stored, since_ms, **expected)
+        for name in self.namesakes:
+            self.delete_copy(name)
+
     def _copies(self):
         (mirror,) = self.standby.call("DescribeMirrors", name=self.name).mirrors
         return {topic.name: topic for topic in mirror.topics}
@@ -113,7 +143,7 @@ registry = {{ url = "http://{source.address("registry")}", {login} }}
     def _incomplete_topics(self):
         copies = self._copies()
         originals = self.source.topics()
-        incomplete = list(copies.keys() ^ originals.keys())
+        incomplete = list(copies.keys() ^ originals.keys() - self.namesakes)
         for name in copies.keys() & originals.keys():
             copy = copies[name]
             bounds = [(each.log.start, each.log.end) for each in copy.partitions]
@@ -159,7 +189,7 @@ registry = {{ url = "http://{source.address("registry")}", {login} }}
         (status,) = _items(self.run("status"))
         named = [item for item in status.get("left_out", []) if item["difference"]]
         for item in named:
-            if CONTESTED not in item["description"]:
+            if CONTESTED not in item["description"] and item["topic"] not in self.namesakes:
                 self._experiment.report(item["kind"], "mirror verify", item["description"])
         unequal = [partition for partition in _items(done) if partition["difference"]]
         for partition in unequal:

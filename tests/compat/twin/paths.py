@@ -4,7 +4,7 @@ import os
 import time
 from abc import ABC, abstractmethod
 
-from . import exchanges, groups, queues, records, topics
+from . import exchanges, groups, queues, records, reports, topics
 from .experiment import DEFAULTS, in_parallel
 from .inventory import CARRIED, CLUSTER, KINDS, QUEUES, kind_of
 
@@ -56,8 +56,16 @@ class ClusterRestore(Path):
     def move(self, experiment):
         self.back_up(experiment)
         self.restore(experiment)
+        self.check_report(experiment, groups_ahead=[])
+
+    def check_report(self, experiment, **expected):
+        stored = experiment.site.admin.query("remote status")["reports"]
+        report = experiment.last_report
+        expected |= {"losses": [], "topics_left_behind": []}
+        reports.check(experiment, report, stored, self._began_ms, **expected)
 
     def back_up(self, experiment):
+        self._began_ms = reports.now_ms()
         experiment.site.admin.run("remote flush")
         time.sleep(UPLOAD_WAIT_S)
 

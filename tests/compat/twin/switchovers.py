@@ -2,15 +2,23 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-from . import queues, topics
+from . import groups, keys, queues, records, script, topics
 from .conflicts import Conflict
 from .experiment import DEFAULTS, in_parallel
-from .mirrors import Mirror
-from .paths import Path
+from .mirrors import ALL, Mirror
+from .namesakes import apply_at_both_sites
+from .paths import ClusterRestore, Path
+from .reports import now_ms
 from .separation import Separation
 from .unplanned import MirroredTail
 
 STEPS_PER_PASS = 10
+# What applications do in a failover test.
+TEST_STEPS = [
+    step
+    for step in script.RANDOM
+    if step.action in (records.produce, keys.append, groups.catch_up, queues.send, queues.work)
+]
 
 
 class Switchover(Path):
@@ -26,6 +34,7 @@ class Switchover(Path):
             racing_pass.result()
         self.mirror.synchronize()
         self.disturb_standby(experiment)
+        apply_at_both_sites(experiment, self.mirror)
         experiment.play_random("mirrored", STEPS_PER_PASS)
 
     def start_mirror(self, experiment):
@@ -76,12 +85,13 @@ class Failover(Switchover):
 
     def move(self, experiment):
         tails = in_parallel(MirroredTail, experiment.moved)
+        synchronized_ms = now_ms()
         self.mirror.synchronize()
         in_parallel(lambda task: task(), [*(tail.write for tail in tails), self._disconnect])
         separation = Separation(experiment, self.conflicts)
         separation.change_former_site()
         self.mirror.run("resume", "-y")
-        self.mirror.fail_over()
+        self.mirror.fail_over(synchronized_ms)
         self.redirect_clients(experiment, separation)
         in_parallel(lambda tail: tail.check(experiment), tails)
         in_parallel(MirroredTail.replay, tails, experiment.twins)
@@ -110,6 +120,51 @@ class RestoringStandby(Switchover):
         self.mirror.run("resume", "-y")
 
 
+class RecreatingMirror(Switchover):
+    def disturb_standby(self, experiment):
+        self.mirror.run("delete", "-y")
+        experiment.play_random("unmirrored", STEPS_PER_PASS // 2)
+        self.mirror.create("--recopy")
+        _delete_saved_records(self.mirror.standby)
+        self.mirror.synchronize()
+
+
+class RehearsingFailover(Switchover):
+    """The standby fails over and serves clients, while the source keeps running."""
+
+    def disturb_standby(self, experiment):
+        self.mirror.run("failover", ALL)
+        for tenant in experiment.moved:
+            tester = tenant.fork()
+            tester.site = self.mirror.standby
+            script.play(tester, "test", script.draw(tester, STEPS_PER_PASS, TEST_STEPS))
+        experiment.play_random("unmirrored", STEPS_PER_PASS // 2)
+        self.mirror.create("--replace --recopy")
+        _delete_saved_records(self.mirror.standby)
+        self.mirror.synchronize()
+
+
+class RestoringSource(Switchover):
+    def disturb_standby(self, experiment):
+        experiment.move(ClusterRestore())
+        self.mirror = Mirror(experiment, self.mirror.standby, self.mirror.name)
+        self.mirror.create("--replace --recopy")
+        _delete_saved_records(self.mirror.standby)
+        self.mirror.synchronize()
+
+
+class FailoverOfRecreatedMirror(RecreatingMirror, Failover):
+    pass
+
+
+class PromotionAfterFailoverTest(RehearsingFailover, Promotion):
+    pass
+
+
+class PromotionOfRestoredSource(RestoringSource, Promotion):
+    pass
+
+
 class Failback(Rejoining, Promotion):
     pass
 
@@ -133,6 +188,12 @@ class FailbackToRestoredSite(Failback):
         separation.former.admin.run("remote flush")
         separation.former = experiment.restore(separation.former)
         return separation.rejoin()
+
+
+def _delete_saved_records(site):
+    for name in site.topics():
+        if ".diverged" in name:
+            site.call("DeleteTopics", topics=[name])
 
 
 def _lift_length_limit(moved, twin):

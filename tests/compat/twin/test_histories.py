@@ -5,6 +5,7 @@ import os
 import pytest
 
 from . import script
+from .damage import DamagedRestore
 from .paths import (
     ClusterExport,
     ClusterRestore,
@@ -17,8 +18,11 @@ from .switchovers import (
     Failback,
     FailbackToRestoredSite,
     Failover,
+    FailoverOfRecreatedMirror,
     FailoverToRestoredStandby,
     Promotion,
+    PromotionAfterFailoverTest,
+    PromotionOfRestoredSource,
     PromotionOfRestoredStandby,
     UnplannedFailback,
 )
@@ -26,13 +30,14 @@ from .unplanned import UnplannedRestore
 
 pytestmark = pytest.mark.tidelog_only
 
-# A seed takes the route at its remainder. The first five routes cover every path.
+# A seed takes the route at its remainder. The first six routes cover every path.
 ROUTES = [
     (UnplannedRestore,),
     (TopicImport,),
     (TopicCopy,),
     (TopicRestore, ClusterRestore),
     (ClusterExport,),
+    (DamagedRestore,),
     (RestoreAndCrash,),
     (ClusterRestore, UnplannedRestore),
     (ClusterRestore, TopicImport),
@@ -43,8 +48,9 @@ ROUTES = [
 MIRROR_ROUTES = [
     (Failover, Failback),
     (Promotion, UnplannedFailback),
-    (ClusterRestore, Promotion),
-    (Failover, ClusterRestore),
+    (ClusterRestore, PromotionAfterFailoverTest),
+    (FailoverOfRecreatedMirror, ClusterRestore),
+    (PromotionOfRestoredSource,),
     (Promotion, Failback, ClusterRestore),
     (Failover, Failback, UnplannedFailback),
     (ClusterRestore, Failover, UnplannedFailback),
@@ -65,7 +71,7 @@ def batches(routes, variable, default):
             yield pytest.param(route, batch, id=f"{name}-{batch[0]}")
 
 
-@pytest.mark.parametrize(("route", "seeds"), list(batches(ROUTES, "TWIN_SEEDS", "0..5")))
+@pytest.mark.parametrize(("route", "seeds"), list(batches(ROUTES, "TWIN_SEEDS", "0..6")))
 def test_the_target_behaves_like_a_twin_that_never_moved(experiment, route, seeds):
     run(experiment, route, seeds, 40)
 

@@ -23,6 +23,7 @@ CHANGES = {
 }
 # These configs are listed only if they are set, and a mirror follows a reset by setting the default.
 UNLISTED_DEFAULTS = {
+    "compression.type": "producer",
     "dedup.window.ms": "600000",
     "message.timestamp.after.max.ms": str(2**63 - 1),
 }
@@ -132,8 +133,6 @@ def inspect(tenant, _rng, role):
     tenant.observe("site-configs", "own", site_configs(own_configs(topic)))
     tenant.observe("topic-configs/own", "own", portable_configs(own_configs(topic)))
     effective = {entry.name: entry.value for entry in topic.configs}
-    # This config has no effect, and a mirror reports that it leaves it out.
-    effective.pop("compression.type", None)
     # Versions imply the index, which is listed only if it is set.
     if effective.get("key.versions") == "true":
         effective.setdefault("key.index", "true")

@@ -11,6 +11,7 @@ from random import Random
 from . import groups, queues, records, topics
 from .experiment import in_parallel
 from .paths import ClusterRestore
+from .reports import now_ms
 from .sites import Refused
 from .tenants import value_of
 
@@ -23,6 +24,7 @@ class UnplannedRestore(ClusterRestore):
         self.back_up(experiment)
         in_parallel(Tail.write, tails)
         self.restore(experiment)
+        self.check_report(experiment)
         in_parallel(lambda tail: tail.check(experiment), tails)
         in_parallel(Tail.replay, tails, experiment.twins)
 
@@ -35,6 +37,10 @@ class Tail:
         self._rng = Random(f"tail {tenant.seed}")
         self._acked = set()
         self._commits = {0}
+        # The role, the value and the time of each acknowledged record.
+        self._outputs = []
+        # Each committed offset, with the number of outputs that were written before it.
+        self._progress = [(0, 0)]
         queues.call(tenant, "ConfigureQueue", "late", create=True)
         for index in range(3):
             self._send(f"early{index}")
@@ -76,6 +82,23 @@ class Tail:
         due = {value_of(job.record) for job in jobs if job.offset >= max(self._commits)}
         skipped = due - set(records.values(groups.unread([jobs], offsets)))
         expect("group-offsets", "records that the late group skips", set(), skipped)
+        self._check_report(experiment, jobs, offsets[0].offset if offsets else 0)
+
+    def _check_report(self, experiment, jobs, committed):
+        """No record before the complete time is missing, and a group beyond lost output is named."""
+        report = experiment.last_report
+        arrived = {(role, value) for role in ROLES for value in records.values(self._read(role))}
+        is_missing = [(role, value) not in arrived for role, value, _ in self._outputs]
+        unnamed = [
+            output
+            for output, is_lost in zip(self._outputs, is_missing, strict=True)
+            if is_lost and output[2] < (report["complete_to_ms"] or 0)
+        ]
+        experiment.expect(self._tenant, "records", "lost before the complete time", [], unnamed)
+        safe = max(offset for offset, outputs in self._progress if not any(is_missing[:outputs]))
+        group = self._tenant.name("late")
+        if any(safe <= job.offset < committed for job in jobs) and group not in report["groups_ahead"]:
+            experiment.report("group-offsets", "ahead, but not in the report", group)
 
     def replay(self, twin):
         for stored in self._read("log")[len(self._backed_up) :]:
@@ -91,9 +114,11 @@ class Tail:
         topic = self._tenant.name("log")
         with suppress(Refused):
             self._tenant.call("ProduceRecords", topic=topic, partition=0, records=[record])
+            self._outputs.append(("log", record["value"].decode().strip(), now_ms()))
 
     def _send(self, name):
         queues.call(self._tenant, "Send", "late", records=[{"value": name.encode()}])
+        self._outputs.append(("late", name, now_ms()))
 
     def _work(self, _name):
         for delivery in queues.lease(self._tenant, "late", 1):
@@ -109,6 +134,7 @@ class Tail:
         partition, offset = records.choose_position(self._tenant, self._rng, "late")
         groups.commit_at(self._tenant, "late", "late", partition, offset)
         self._commits.add(offset)
+        self._progress.append((offset, len(self._outputs)))
 
     def _upload(self, _name):
         role = self._rng.choice(ROLES)
