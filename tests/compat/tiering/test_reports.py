@@ -64,6 +64,20 @@ def test_a_repair_turns_accepted_damage_into_a_gap(site, how):
     assert site.offsets(topic) == [*range(start), *range(end, 500)]
 
 
+@pytest.mark.parametrize("finder", [["remote", "check", "--read"], ["consume", "--until", "end"]])
+def test_known_corruption_is_an_alarm_until_a_plain_repair_ends_it(new_site, directory, finder):
+    with new_site(directory, size=1) as site:
+        topic = site.evicted_topic()
+        file = site.store.files(site.topic_id(topic), "data")[1]
+        damage(file, "flipped")
+        assert not site.cli.succeeds(*finder, topic)
+        health = lambda: run([*site.cli.command, "cluster", "health"], check=False)
+        assert file.name in str(health())
+        assert not site.cli.succeeds("remote", "check")
+        assert site.check("--repair", "--accept-loss", "-y")["lost"]
+        assert file.name not in str(health())
+
+
 def test_a_restore_reports_the_damage_that_only_its_download_shows(new_site, directory):
     with new_site(directory, size=1) as lost:
         topic = lost.topic(LAZY | {"cleanup.policy": "compact"})

@@ -106,7 +106,10 @@ pub(super) fn of_replica(core: &Core, machine: &Machine, replica: &Replica) -> O
             .then(|| "remote.url is not set, so nothing is uploaded or evicted".to_owned());
     };
     let worker = core.tiering.workers.locked().get(&replica.group).cloned()?;
-    let read = remote.problem().map(|err| line("reading", &err));
+    // Only a check by the leader can clear known damage.
+    let kept = partition.watermarks().progress.log_start..partition.archive().extent.end;
+    let known = || remote.damage_in(kept).filter(|_| partition.leadership().borrow().ready);
+    let read = remote.problem().or_else(known).map(|err| line("reading", &err));
     worker
         .leader_problems
         .all()

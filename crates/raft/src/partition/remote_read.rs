@@ -113,7 +113,7 @@ impl Partition {
                     ReadError::Retry(format!("offset {offset} was deleted during the read"))
                 }
                 _ if err.is_damage() => ReadError::Lost(format!(
-                    "cannot read offset {offset}: {err}; run `tidelog remote check`"
+                    "cannot read offset {offset}: {err}; run `tidelog remote check --read`"
                 )),
                 _ => ReadError::Storage(err.to_string()),
             }

@@ -4,10 +4,12 @@
 //! cached, and their downloads continue without the reader. So a caller that must not wait can poll a
 //! read once, drop it, and try again later.
 
+mod damage;
 mod locate;
 mod prefetch;
 mod retention;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -33,6 +35,8 @@ pub struct RemoteLog {
     /// The last manifest that was used. Its rows stay valid while later ones are added.
     manifest: Mutex<Option<(ObjectId, Arc<Manifest>)>>,
     problem: Mutex<Option<(Error, Instant)>>,
+    /// Offsets whose objects are known to be damaged.
+    damaged: Mutex<BTreeMap<Offset, Error>>,
 }
 
 /// What a reader will do next.
@@ -49,7 +53,13 @@ impl RemoteLog {
     /// Creates the reader of a partition.
     #[must_use]
     pub fn new(bucket: Arc<Bucket>, group: RaftGroupId) -> Arc<Self> {
-        Arc::new(Self { bucket, group, manifest: Mutex::default(), problem: Mutex::default() })
+        Arc::new(Self {
+            bucket,
+            group,
+            manifest: Mutex::default(),
+            problem: Mutex::default(),
+            damaged: Mutex::default(),
+        })
     }
 
     /// Waits until a read at `from` needs no download, or fails at once.
@@ -65,10 +75,14 @@ impl RemoteLog {
         bytes_max: usize,
         access: Access,
     ) -> Result<Block, Error> {
-        let (at, payload) = self.observe(archive, self.fetch(archive, from).await)?;
-        let block = Block::decode(payload, from, bytes_max)
-            .ok_or_else(|| Error::corrupt(&at.key.0, "a block is malformed"));
-        let block = self.observe(archive, block)?;
+        let read = self.fetch(archive, from).await.and_then(|(at, payload)| {
+            let block = Block::decode(payload, from, bytes_max);
+            let block = block.ok_or_else(|| Error::corrupt(&at.key.0, "a block is malformed"))?;
+            Ok((at, block))
+        });
+        let (at, block) =
+            self.observe(archive, read).inspect_err(|err| self.note_damage(from, err))?;
+        self.damaged.locked().remove(&from);
         if let Access::Until(end) = access
             && let Some(run) = self.bucket.blocks.take_run(&at.key)
         {
@@ -136,7 +150,7 @@ impl RemoteLog {
         if self.problem().is_none_or(|known| err.is_damage() && !known.is_damage()) {
             *self.problem.locked() = Some((err.clone(), Instant::now()));
             if err.is_damage() {
-                error!(group = %self.group, %err, "cannot read archived records: run `tidelog remote check`");
+                error!(group = %self.group, %err, "cannot read archived records: run `tidelog remote check --read`");
             } else {
                 warn!(group = %self.group, %err, "cannot read from the object store");
             }

@@ -7,7 +7,7 @@ use tidelog_proto::v1::{CheckRemoteRequest, CheckRemoteResponse};
 use tidelog_raft::Partition;
 use tidelog_remote::ObjectKind;
 use tidelog_state::archive::{ObjectId, Row};
-use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId};
+use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId};
 
 use super::{ask_leader, begin, store_failed, to_leader};
 use crate::cluster::rejected;
@@ -138,7 +138,7 @@ impl Check<'_> {
         let (mut manifest, _) = manifest
             .map_err(|err| self.response.problems.push(format!("the manifest: {err}")))
             .unwrap_or_default();
-        manifest.trim(tidelog_types::Offset(self.request.offset));
+        manifest.trim(Offset(self.request.offset));
         for listed in manifest.rows {
             let page = damage(self.cx.bucket.data_rows(group.partition, listed).await)?;
             for row in self
@@ -162,11 +162,21 @@ impl Check<'_> {
 
     async fn check_object(&self, row: Row) -> Result<Result<(), StoreError>, StoreError> {
         let partition = self.partition.group().partition;
-        if !self.request.read {
+        let offsets = row.extent.start..row.extent.end;
+        let remote = self.partition.remote();
+        let is_suspect = remote.is_some_and(|remote| remote.damage_in(offsets.clone()).is_some());
+        if !self.request.read && !is_suspect {
             return damage(self.cx.bucket.check_size(partition, row).await);
         }
         let _memory = self.cx.core.tiering.objects.acquire().await;
-        damage(self.cx.bucket.check_contents(partition, row).await)
+        let outcome = damage(self.cx.bucket.check_contents(partition, row).await)?;
+        match (remote, &outcome) {
+            (Some(remote), Ok(())) => remote.note_intact(offsets),
+            // The last offset is the last to be trimmed.
+            (Some(remote), Err(err)) => remote.note_damage(Offset(offsets.end.0 - 1), err),
+            (None, _) => {}
+        }
+        Ok(outcome)
     }
 
     /// Reports a damaged object, unless retention has passed it during the check.
