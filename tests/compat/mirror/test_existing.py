@@ -133,3 +133,18 @@ def test_a_quick_verification_reads_only_the_last_records(west, filled):
     before = west.metric(FETCHED)
     assert "the last 2000 records" in west.run("mirror verify east --quick")
     assert west.metric(FETCHED) - before < RECORDS * RECORD_BYTES
+
+
+def test_new_settings_name_what_they_drop_and_keep_an_old_copy(east, west):
+    east.run("topic create again pay -p 1")
+    east.produce("again", "abc")
+    west.follow()
+    east.run("topic delete again", "topic create again -p 1")
+    east.produce("again", "x")
+    done = west.query("mirror create east --topics '.*' --exclude pay --replace")
+    for note in ("had --groups", "pay no longer matches", "old copy of topic again"):
+        assert note in str(done["notes"])
+    west.fail_over("--accept topic:again")
+    assert "report of `mirror failover`" in west.run("mirror status east")
+    west.produce("again", "d")
+    assert west.consume("again") == list("abcd")

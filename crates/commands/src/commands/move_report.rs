@@ -15,13 +15,13 @@ pub(super) fn add(page: Page, report: &MoveReport, zone: Zone) -> Page {
 
 /// Adds the last of the reports that the cluster has kept.
 pub(super) fn add_stored(page: Page, reports: &[MoveReport], zone: Zone) -> Page {
-    reports[reports.len().saturating_sub(SHOWN_MAX)..].iter().fold(page, |page, report| {
+    let shown = &reports[reports.len().saturating_sub(SHOWN_MAX)..];
+    let page = if shown.is_empty() { page } else { page.heading("Reports") };
+    shown.iter().fold(page, |page, report| {
         let MoveReport { command, source, time, .. } = report;
-        add(
-            page.heading(format!("Report of `{command}` for {source} at {}", zone.show(*time))),
-            report,
-            zone,
-        )
+        // Output to a pipe has no headings.
+        let title = format!("report of `{command}` for {source} at {}:", zone.show(*time));
+        add(page.sentence(title), report, zone)
     })
 }
 

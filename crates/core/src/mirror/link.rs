@@ -73,7 +73,7 @@ impl Link {
             return Err(failed("the source is this cluster itself"));
         } else if !expected.is_empty() && found != expected {
             return Err(failed(format!(
-                "the source's file leads to cluster {found}, but the mirror copies cluster {expected}: if that was restored, run `tidelog mirror create --replace`"
+                "the source's file leads to cluster {found}, but the mirror copies cluster {expected}: if that was restored, repeat `tidelog mirror create` with all its flags and --replace"
             )));
         }
         Ok(())

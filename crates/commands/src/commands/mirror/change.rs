@@ -81,7 +81,11 @@ pub(super) async fn create(
         "notes": preview.notes, "existing": verdicts.to_json(),
     });
     globals.output().item("mirror.create", &item, |_| page)?;
-    verdicts.check("be continued")
+    verdicts.check(if *dry_run {
+        "be continued"
+    } else {
+        "be continued, so the mirror copies only the others"
+    })
 }
 
 pub(super) async fn accept(

@@ -117,6 +117,8 @@ pub(crate) async fn cluster(globals: &Globals, args: ClusterArgs) -> Result<Exit
         backup.report = reports.into_iter().rfind(|report| report.source == *id).or(backup.report);
         let advice = if args.take_over {
             ""
+        } else if is_repeated {
+            "; unless this is a rehearsal or has taken over, run the command again with --take-over"
         } else {
             "; unless this is a rehearsal, run the command again with --take-over"
         };

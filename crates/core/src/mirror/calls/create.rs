@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::adoption::Adoption;
 use super::existing::Existing;
-use super::{begin, behavior, names, settings_from_proto};
+use super::{begin, behavior, names, replacement, settings_from_proto};
 use crate::auth::Operation;
 use crate::cluster::rejected;
 use crate::config::AuthorizationMode;
@@ -93,9 +93,19 @@ async fn start(
     let promoted = if request.recopy { Vec::new() } else { std::mem::take(&mut existing.promoted) };
     let promoted = names(&link.cluster.machine(), &promoted);
     let mut adoption = existing.judge(link, layout).await?;
+    let mut kept = Vec::new();
+    if !request.recopy && !is_source_restored {
+        kept = existing.keep_refused_copies(link, &adoption);
+    }
+    if !kept.is_empty() {
+        adoption = existing.judge(link, layout).await?;
+    }
+    response.notes.extend(replacement::notes(link, &selection, &kept)?);
     if !request.validate_only {
         let copied = copied_topics(&selection, &adoption, request.recopy);
-        refuse_empty(&copied, &selection, &adoption, &promoted)?;
+        if kept.is_empty() {
+            refuse_empty(&copied, &selection, &adoption, &promoted)?;
+        }
         if existing.freeze(link).await? {
             adoption = existing.judge(link, layout).await?;
         }

@@ -64,6 +64,17 @@ impl Existing {
         Ok(found)
     }
 
+    /// Leaves the mirror its old copies of the topics that `adoption` refuses. Returns their names.
+    pub(super) fn keep_refused_copies(&mut self, link: &Link, adoption: &Adoption) -> Vec<String> {
+        let machine = link.cluster.machine();
+        let refused = adoption.topics.iter().filter(|topic| !topic.refusal.is_empty());
+        let mut is_stale = |name: &String| {
+            let id = machine.topic_by_name(name).map(|topic| topic.id);
+            self.stale.extract_if(.., |stale| Some(*stale) == id).count() > 0
+        };
+        refused.map(|topic| topic.name.clone()).filter(|name| is_stale(name)).collect()
+    }
+
     /// Makes the topics read-only, so that their verdicts stay true. Returns whether any has changed.
     pub(super) async fn freeze(&self, link: &Link) -> Result<bool, Error> {
         if !self.stale.is_empty() {

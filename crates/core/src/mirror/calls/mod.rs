@@ -13,6 +13,7 @@ mod pairing;
 mod promote;
 mod readiness;
 mod rejoin;
+mod replacement;
 mod report;
 mod source_side;
 mod verify;
