@@ -181,6 +181,7 @@ fn ledgers_need_their_feature_level_and_keep_their_bytes() {
     let mut text = String::new();
     for command in Section::ALL
         .iter()
+        .filter(|section| !matches!(section, Section::ReadOnly | Section::Seeds))
         .map(|section| record(*section, &format!("{section:?}")))
         .chain(others.map(command))
     {

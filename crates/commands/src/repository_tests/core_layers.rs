@@ -43,6 +43,7 @@ const LAYERS: &[&[&str]] = &[
     &["causes"],
     &["preview"],
     &["topics"],
+    &["move_reports"],
     &["mirror"],
     &["tiering"],
     &["replicas"],
