@@ -55,6 +55,7 @@ impl Stage {
             Producer::new(client, ProducerId(1 << 60 | number))
         };
         let mut producers = Vec::from_iter((0..PRODUCERS).map(producer));
+        let prober = self.filler();
         let evicts_in = dice.within(1..5);
         for phase in (0..).take_while(|phase| now() < self.plan.end || *phase <= evicts_in) {
             if phase == evicts_in {
@@ -82,7 +83,7 @@ impl Stage {
                 join(operate, try_join_all(producers.iter_mut().map(write))).await;
             operated.and(written)?;
             let is_checked =
-                async || self.check_recreated(&operator, &producers).await.map(|()| true);
+                async || self.check_recreated(&operator, &prober, &producers).await.map(|()| true);
             self.eventually(Needs::Everything, EXACT, "cannot read the topic", is_checked).await;
         }
         Ok(())
@@ -107,11 +108,16 @@ impl Stage {
         }
     }
 
+    /// A client that names the topic by its id.
+    fn filler(&self) -> Client {
+        let client = Client::new(self, FILLER).with_topic(RECREATED);
+        client.with_newest(ApiKey::Produce).with_newest(ApiKey::Metadata)
+    }
+
     /// Fills the partition's table with new producers, once the earlier ones are old enough to go.
     async fn evict_producers(&self) -> Result<(), Failure> {
         SimClock::skip(PRODUCER_KEPT_MS_MIN + 60_000);
-        let client = Client::new(self, FILLER).with_topic(RECREATED);
-        let client = client.with_newest(ApiKey::Produce).with_newest(ApiKey::Metadata);
+        let client = self.filler();
         let batch = |id| encode(&[FILLER.to_owned()], (ProducerId(id), ProducerEpoch(0), 0));
         let mut waiting = (0..PRODUCERS_MAX.into()).map(batch).collect::<Result<Vec<_>, _>>()?;
         while !waiting.is_empty() {
@@ -131,24 +137,10 @@ impl Stage {
         Ok(())
     }
 
-    /// Whether the topic with this id still exists. A broker that is cut off describes a deleted one.
-    async fn takes_writes(&self, id: TopicId) -> Result<bool, Failure> {
-        let client = Client::new(self, FILLER).with_topic(RECREATED);
-        let client = client.with_newest(ApiKey::Produce).with_newest(ApiKey::Metadata);
-        let Some(address) = client.by_leader(&[0]).await.into_keys().next() else {
-            return Ok(false);
-        };
-        let batch = encode(&[FILLER.to_owned()], (ProducerId(-1), ProducerEpoch(-1), -1))?;
-        let response =
-            client.call(&address, &request(Uuid(id.0), vec![batch]), PRODUCE_TIMEOUT).await;
-        let mut results =
-            response.iter().flat_map(|it| &it.responses).flat_map(|it| &it.partition_responses);
-        Ok(results.any(|result| result.error_code == code::NONE))
-    }
-
     async fn check_recreated(
         &self,
         operator: &tidelog_client::Client,
+        prober: &Client,
         producers: &[Producer],
     ) -> Result<(), Failure> {
         // A new client has no metadata of an earlier topic.
@@ -162,7 +154,9 @@ impl Stage {
                 String::from_utf8(record.value.unwrap_or_default().into())?,
             );
         }
-        if operator.admin().describe_topic(&name).await?.id != id || !self.takes_writes(id).await? {
+        if operator.admin().describe_topic(&name).await?.id != id
+            || !takes_writes(prober, id).await?
+        {
             return Err("a broker has described an earlier topic".into());
         }
         let acks = |producer: &Producer| {
@@ -171,6 +165,17 @@ impl Stage {
         self.history.note(EXACT, check(&log, &Vec::from_iter(producers.iter().map(acks))));
         Ok(())
     }
+}
+
+/// Whether the topic with this id still exists. A broker that is cut off describes a deleted one.
+async fn takes_writes(client: &Client, id: TopicId) -> Result<bool, Failure> {
+    client.redirect(0, None);
+    let Some(address) = client.by_leader(&[0]).await.into_keys().next() else { return Ok(false) };
+    let batch = encode(&[FILLER.to_owned()], (ProducerId(-1), ProducerEpoch(-1), -1))?;
+    let response = client.call(&address, &request(Uuid(id.0), vec![batch]), PRODUCE_TIMEOUT).await;
+    let topics = response.iter().flat_map(|response| &response.responses);
+    let mut results = topics.flat_map(|topic| &topic.partition_responses);
+    Ok(results.any(|result| result.error_code == code::NONE))
 }
 
 /// Compares a topic's records with the acks that it gave to each producer.
