@@ -33,7 +33,11 @@ def delete_topics(scene):
 
 
 def create_partitions(scene):
-    for case, name, count in [("ok", scene.name, 3), ("fewer", scene.name, 2), (MISSING, MISSING, 3)]:
+    for case, name, count in [
+        ("ok", scene.name, 3),
+        ("fewer", scene.name, 2),
+        (MISSING, MISSING, 3),
+    ]:
         scene.compare(case, Topics=[{"Name": name, "Count": count, "Assignments": None}], **TIMEOUT)
 
 
@@ -101,13 +105,23 @@ def list_partition_reassignments(scene):
 
 def acl(scene, pattern=LITERAL, principal="User:reader"):
     target = {"ResourceType": TOPIC, "ResourceName": scene.name, "ResourcePatternType": pattern}
-    return {**target, "Principal": principal, "Host": "*", "Operation": READ, "PermissionType": ALLOW}
+    return {
+        **target,
+        "Principal": principal,
+        "Host": "*",
+        "Operation": READ,
+        "PermissionType": ALLOW,
+    }
 
 
 def acl_filter(scene):
     """Creates a literal and a prefixed ACL, and returns a filter. Version 0 sees only the first."""
     scene.prepare("CreateAcls", 2, Creations=[acl(scene), acl(scene, PREFIXED)])
-    target = {"ResourceTypeFilter": TOPIC, "ResourceNameFilter": scene.name, "PatternTypeFilter": ANY}
+    target = {
+        "ResourceTypeFilter": TOPIC,
+        "ResourceNameFilter": scene.name,
+        "PatternTypeFilter": ANY,
+    }
     anyone = {"PrincipalFilter": None, "HostFilter": None, "Operation": ANY, "PermissionType": ANY}
     request = {**target, **anyone}
     scene.wait_for("DescribeAcls", 2, lambda found: len(found["Resources"]) == 2, **request)

@@ -205,7 +205,10 @@ def share_acknowledge(scene):
 
 def start_request(scene, topic):
     scene.find_coordinator()
-    return {"GroupId": scene.name, "Topics": [{"TopicName": topic, "Partitions": [{"StartOffset": 1}]}]}
+    return {
+        "GroupId": scene.name,
+        "Topics": [{"TopicName": topic, "Partitions": [{"StartOffset": 1}]}],
+    }
 
 
 def alter_share_group_offsets(scene):

@@ -14,7 +14,9 @@ TIME_MS = (int(time.time()) - 600) * 1000
 
 
 def batch(producer=-1, epoch=-1, sequence=-1, *, codec=0, is_transactional=False):
-    builder = DefaultRecordBatchBuilder(2, codec, is_transactional, producer, epoch, sequence, 10**6)
+    builder = DefaultRecordBatchBuilder(
+        2, codec, is_transactional, producer, epoch, sequence, 10**6
+    )
     for offset in range(2):
         builder.append(offset, TIME_MS + offset, b"key", b"value" * 40, [])
     return bytes(builder.build())

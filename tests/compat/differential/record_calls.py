@@ -69,18 +69,30 @@ def list_offsets(scene):
         times |= {case: time} if scene.version >= first_version else {}
     for case, time in [*times.items(), ("missing", -1)]:
         name = MISSING if case == MISSING else scene.name
-        scene.compare(case, ReplicaId=-1, Topics=[{"Name": name, "Partitions": [{"Timestamp": time}]}])
+        scene.compare(
+            case, ReplicaId=-1, Topics=[{"Name": name, "Partitions": [{"Timestamp": time}]}]
+        )
 
 
 def offset_for_leader_epoch(scene):
     (topic,) = scene.prepare("Metadata", 9, Topics=[{"Name": scene.name}])["Topics"]
     epoch = topic["Partitions"][0]["LeaderEpoch"]
-    for case, name, asked in [("ok", scene.name, 0), ("future", scene.name, 9), (MISSING, MISSING, 0)]:
-        scene.compare(case, Topics=[{"Topic": name, "Partitions": [{"LeaderEpoch": epoch + asked}]}])
+    for case, name, asked in [
+        ("ok", scene.name, 0),
+        ("future", scene.name, 9),
+        (MISSING, MISSING, 0),
+    ]:
+        scene.compare(
+            case, Topics=[{"Topic": name, "Partitions": [{"LeaderEpoch": epoch + asked}]}]
+        )
 
 
 def delete_records(scene):
-    for case, name, offset in [("ok", scene.name, 1), ("beyond", scene.name, 9), (MISSING, MISSING, 0)]:
+    for case, name, offset in [
+        ("ok", scene.name, 1),
+        ("beyond", scene.name, 9),
+        (MISSING, MISSING, 0),
+    ]:
         topics = [{"Name": name, "Partitions": [{"Offset": offset}]}]
         scene.compare(case, Topics=topics, TimeoutMs=30_000)
 
@@ -103,7 +115,9 @@ def init_producer_id(scene):
 def init(scene):
     """Returns the fields that name the transactional producer."""
     scene.find_coordinator(1)
-    found = scene.prepare("InitProducerId", 4, TransactionalId=scene.name, TransactionTimeoutMs=60_000)
+    found = scene.prepare(
+        "InitProducerId", 4, TransactionalId=scene.name, TransactionTimeoutMs=60_000
+    )
     fields = {name: found[name] for name in ("ProducerId", "ProducerEpoch")}
     return {"TransactionalId": scene.name, **fields}
 

@@ -28,10 +28,12 @@ API_VERSIONS = 18
 
 @cache
 def versions(text):
-    first, dash, last = text.partition("-")
+    first, _, last = text.partition("-")
     if text == "none":
         return range(0)
-    return range(int(first[:-1]), 1000) if "+" in text else range(int(first), int(last or first) + 1)
+    return (
+        range(int(first[:-1]), 1000) if "+" in text else range(int(first), int(last or first) + 1)
+    )
 
 
 class Definitions:
@@ -113,7 +115,9 @@ class Codec:
             return value
         if kind[0].isupper():
             marker = b"\xff" if value is None else b"\1" * self._has(field, "nullableVersions")
-            return marker + (b"" if value is None else self.encode(self._nested(field, kind), value))
+            return marker + (
+                b"" if value is None else self.encode(self._nested(field, kind), value)
+            )
         value = value.encode() if isinstance(value, str) else value
         length = -1 if value is None else len(value)
         plain = struct.pack(">h" if kind == "string" else ">i", length)

@@ -32,7 +32,9 @@ def stored_codecs(rdkafka, topic):
         return batch
 
     partition = kafka.TopicPartition(topic, 0)
-    consumer = kafka.KafkaConsumer(bootstrap_servers=rdkafka.bootstrap, auto_offset_reset="earliest")
+    consumer = kafka.KafkaConsumer(
+        bootstrap_servers=rdkafka.bootstrap, auto_offset_reset="earliest"
+    )
     with closing(consumer), pytest.MonkeyPatch.context() as patch:
         patch.setattr(MemoryRecords, "next_batch", watch)
         consumer.assign([partition])
@@ -50,7 +52,10 @@ def test_records_and_transactions_get_the_codec_of_their_topic(rdkafka, group, p
 
     producer = rdkafka.producer(transactional_id=group, compression_type=sent)
     producer.init_transactions(TIMEOUT_S)
-    for word, end in [("abort", producer.abort_transaction), ("commit", producer.commit_transaction)]:
+    for word, end in [
+        ("abort", producer.abort_transaction),
+        ("commit", producer.commit_transaction),
+    ]:
         producer.begin_transaction()
         producer.produce(topic, word * 100)
         assert producer.flush(TIMEOUT_S) == 0

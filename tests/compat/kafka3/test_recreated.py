@@ -28,7 +28,9 @@ def recreate(rdkafka, topic):
 def test_aiokafka(rdkafka, topic):
     async def main():
         config = {"enable_idempotence": True, "max_batch_size": 200}
-        async with aiokafka.AIOKafkaProducer(bootstrap_servers=rdkafka.bootstrap, **config) as client:
+        async with aiokafka.AIOKafkaProducer(
+            bootstrap_servers=rdkafka.bootstrap, **config
+        ) as client:
             await client.send_and_wait(topic, b"before")
             recreate(rdkafka, topic)
             await asyncio.gather(*[await client.send(topic, it.encode()) for it in BURST])
@@ -71,7 +73,9 @@ def test_librdkafka(rdkafka, topic, group, transactional):
 
 def test_kafkajs(installed, rdkafka, topic, tmp_path):
     script = Path(__file__).with_name("recreated.js")
-    with Process([*installed.node(), script, rdkafka.bootstrap, topic], tmp_path / "js") as producer:
+    with Process(
+        [*installed.node(), script, rdkafka.bootstrap, topic], tmp_path / "js"
+    ) as producer:
         producer.send("before")
         producer.wait_for_line("before at 0")
         recreate(rdkafka, topic)
@@ -88,7 +92,9 @@ def test_concurrent_kafkajs_sends_to_two_topics(pytestconfig, installed, tmp_pat
     script = Path(__file__).with_name("concurrent.js")
     with Site(tmp_path, pytestconfig.getoption("binary"), size=1) as site:
         topics = [site.rdkafka.create_topic() for _ in range(2)]
-        with Process([*installed.node(), script, site.bootstrap, *topics], tmp_path / "js") as producer:
+        with Process(
+            [*installed.node(), script, site.bootstrap, *topics], tmp_path / "js"
+        ) as producer:
             for line in ["before", *["reconnect"] * reconnects, "a b c"]:
                 if line == "a b c":
                     recreate(site.rdkafka, topics[0])

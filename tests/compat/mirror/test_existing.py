@@ -103,7 +103,7 @@ def test_a_restored_source_is_followed(peer_binary, tmp_path):
         east.kill()
         restored.run("cluster restore --take-over")
         west.set_source(restored)
-        wait_until(lambda: "create --replace" in str(west.status()), "the advice")
+        wait_until(lambda: "and --replace" in str(west.status()), "the advice")
         before = west.metric(FETCHED)
         done = west.query(f"{CREATE} --replace --recopy")
         assert results(done) == {"accounts": "recopied", "orders": "follows", "whole": "follows"}

@@ -12,7 +12,9 @@ pytestmark = pytest.mark.tidelog_only
 RECORDS = 100
 
 
-def test_ten_times_the_idle_partitions_cost_a_record_less_than_twice_the_bytes(peer_binary, tmp_path):
+def test_ten_times_the_idle_partitions_cost_a_record_less_than_twice_the_bytes(
+    peer_binary, tmp_path
+):
     east = Peer(tmp_path / "east", peer_binary)
     with closing(Relay(east.address("kafka"))) as relay:
         east.settings += f'listener.kafka.advertised = "{relay.address}"\n'

@@ -19,7 +19,9 @@ def own_cluster(pytestconfig: pytest.Config, tmp_path: Path) -> Iterator[Tidelog
         yield started
 
 
-def test_receipts_order_and_deduplication_survive_the_leader(own_cluster: Tidelog, protocol: str) -> None:
+def test_receipts_order_and_deduplication_survive_the_leader(
+    own_cluster: Tidelog, protocol: str
+) -> None:
     addresses = own_cluster.listeners["sqs"]
     queue = Queue(connect(addresses[1]), FifoQueue="true", ContentBasedDeduplication="true")
     sent = {body: queue.send(body, MessageGroupId=body[0]) for body in ["a1", "b1", "a2"]}

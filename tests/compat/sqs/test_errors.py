@@ -104,7 +104,11 @@ def fifo(sqs: Any) -> Queue:
         ("set_queue_attributes", access("Permit"), "InvalidAttributeValue"),
         ("set_queue_attributes", access(*["Allow"] * 1_000), "InvalidAttributeValue"),
         ("set_queue_attributes", attribute("Policy", "false"), "InvalidAttributeValue"),
-        ("set_queue_attributes", attribute("RedriveAllowPolicy", BY_NO_QUEUE), "InvalidAttributeValue"),
+        (
+            "set_queue_attributes",
+            attribute("RedriveAllowPolicy", BY_NO_QUEUE),
+            "InvalidAttributeValue",
+        ),
         ("set_queue_attributes", attribute("KmsMasterKeyId", "false"), UNSUPPORTED),
         ("set_queue_attributes", attribute("SqsManagedSseEnabled", "no"), "InvalidAttributeValue"),
         ("set_queue_attributes", attribute("RedriveAllowPolicy", "{}"), "InvalidAttributeValue"),

@@ -81,11 +81,17 @@ def test_a_second_plan_of_opentofu_shows_no_change(pytestconfig, installed, tmp_
     environment, project = installed.tofu(), tmp_path / "project"
     project.mkdir()
     (project / "main.tf").write_text(QUEUES)
-    (provider,) = (it for it in environment.rglob("terraform-provider-aws*") if os.access(it, os.X_OK) and it.is_file() and not it.is_symlink())
+    (provider,) = (
+        it
+        for it in environment.rglob("terraform-provider-aws*")
+        if os.access(it, os.X_OK) and it.is_file() and not it.is_symlink()
+    )
     plugins = tmp_path / "plugins"
     plugins.mkdir()
     (plugins / "terraform-provider-aws").symlink_to(provider)
-    overrides = f'provider_installation {{\n dev_overrides {{ "hashicorp/aws" = "{plugins}" }}\n}}\n'
+    overrides = (
+        f'provider_installation {{\n dev_overrides {{ "hashicorp/aws" = "{plugins}" }}\n}}\n'
+    )
     (tmp_path / "tofurc").write_text(overrides)
     with EncryptedDisks(tmp_path, pytestconfig.getoption("binary"), ["sqs"], size=1) as cluster:
         env = {

@@ -146,9 +146,13 @@ def test_a_broker_with_ten_times_the_remote_data(directory, new_site, report):
 
 def test_a_check_of_1000_partitions_with_30_ms_per_request(new_site, tmp_path, report):
     with Gateway(tmp_path) as store, new_site(store, size=1) as site:
-        topics = [site.topic({"remote.upload.interval.ms": 3_600_000}, partitions=100) for _ in range(10)]
+        topics = [
+            site.topic({"remote.upload.interval.ms": 3_600_000}, partitions=100) for _ in range(10)
+        ]
         for topic in topics:
-            site.cli.run("produce", topic, "-K", ":", stdin="".join(f"{n}:x\n" for n in range(2_000)))
+            site.cli.run(
+                "produce", topic, "-K", ":", stdin="".join(f"{n}:x\n" for n in range(2_000))
+            )
         site.cli.run("remote", "flush")
         store.rule = lambda _: time.sleep(0.03)
         checked = {}

@@ -48,7 +48,9 @@ class Wound:
         if self._is_queue:
             queues.call(tenant, "ConfigureQueue", ROLE, create=True)
         else:
-            topics.create_with(tenant, ROLE, 1, {"cleanup.policy": "compact"} if self.is_compacted else {})
+            topics.create_with(
+                tenant, ROLE, 1, {"cleanup.policy": "compact"} if self.is_compacted else {}
+            )
         for offset in range(OBJECTS):
             self._write(offset)
             topics.upload(tenant, None, ROLE)
@@ -76,7 +78,9 @@ class Wound:
         experiment.expect(tenant, "records", f"around a {self.how} object", expected, found)
         if self._is_queue:
             leased = records.values(queues.lease(tenant, ROLE))
-            experiment.expect(tenant, "queue-progress", f"around a {self.how} object", expected, leased)
+            experiment.expect(
+                tenant, "queue-progress", f"around a {self.how} object", expected, leased
+            )
             tenant.leases.pop(ROLE, None)
             queues.delete(tenant, ROLE)
         else:

@@ -97,7 +97,10 @@ class Tail:
         experiment.expect(self._tenant, "records", "lost before the complete time", [], unnamed)
         safe = max(offset for offset, outputs in self._progress if not any(is_missing[:outputs]))
         group = self._tenant.name("late")
-        if any(safe <= job.offset < committed for job in jobs) and group not in report["groups_ahead"]:
+        if (
+            any(safe <= job.offset < committed for job in jobs)
+            and group not in report["groups_ahead"]
+        ):
             experiment.report("group-offsets", "ahead, but not in the report", group)
 
     def replay(self, twin):

@@ -139,8 +139,8 @@ async fn originals(
     let statuses = BTreeMap::from_iter(statuses.iter().map(|topic| (&topic.name, topic)));
     let mut originals = BTreeMap::new();
     for (name, starts) in link.bounds(layout, names, Bound::LogStart).await {
-        let mut original = MirrorTopic::default();
-        original.topic_id = TopicId(layout.topics[&name].topic_id.0).to_string();
+        let topic_id = TopicId(layout.topics[&name].topic_id.0).to_string();
+        let mut original = MirrorTopic { topic_id, ..Default::default() };
         for (number, start) in starts.into_iter().enumerate() {
             let status = statuses.get(&name).and_then(|topic| topic.partitions.get(number));
             let start = start?.to_wire();
@@ -230,19 +230,23 @@ mod tests {
     fn a_log_parts_from_the_source_at_a_gap_or_at_its_own_end() {
         let written = MirrorPartition { log: Some(range(0..1_105)), ..promoted(0, 100..1_100) };
         for (why, own, gap, expected) in [
-            ("a former copy", promoted(0, 100..100), None, vec![100..100]),
+            ("a former copy", promoted(0, 100..100), None, vec![range(100..100)]),
             (
                 "a restored source",
                 promoted(0, 100..100),
                 Some(90..9_000),
-                vec![90..9_000, 100..100],
+                vec![range(90..9_000), range(100..100)],
             ),
-            ("the copy has crossed that gap", promoted(0, 100..100), Some(5..50), vec![100..100]),
-            ("a failover test", promoted(0, 100..1_100), None, vec![100..100]),
-            ("with records", written, None, vec![1_105..1_105, 100..100]),
-            ("both", promoted(0, 100..1_100), Some(90..9_000), vec![90..90]),
+            (
+                "the copy has crossed that gap",
+                promoted(0, 100..100),
+                Some(5..50),
+                vec![range(100..100)],
+            ),
+            ("a failover test", promoted(0, 100..1_100), None, vec![range(100..100)]),
+            ("with records", written, None, vec![range(1_105..1_105), range(100..100)]),
+            ("both", promoted(0, 100..1_100), Some(90..9_000), vec![range(90..90)]),
         ] {
-            let expected = Vec::from_iter(expected.into_iter().map(range));
             assert_eq!(partings(&own, gap.map(range)), expected, "{why}");
         }
     }
