@@ -16,6 +16,9 @@ GOOGLE_KEY = {"private_key": "", "private_key_id": "", "client_email": "", "disa
 class Gateway(ThreadingHTTPServer):
     """`rule` may return a status and a body for a request. Otherwise the bucket responds."""
 
+    # A connection beyond the backlog waits for a second.
+    request_queue_size = 1024
+
     def __init__(self, folder, scheme="s3"):
         super().__init__(("127.0.0.1", 0), Request)
         self.scheme = scheme
@@ -118,7 +121,8 @@ class Request(BaseHTTPRequestHandler):
         sizes = {
             match[0]: len(data)
             for key, data in self.server.objects.copy().items()
-            if (match := re.match(f"{re.escape(prefix)}[^/]*/?", key)) and match[0] > after
+            if key.startswith(prefix)
+            and (match := re.match(f"{re.escape(prefix)}[^/]*/?", key))[0] > after
         }
         names = sorted(sizes)[:2]
         entries = "".join(self._entry(name, sizes[name]) for name in names)
