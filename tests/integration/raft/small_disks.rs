@@ -34,6 +34,8 @@ async fn two_full_followers_take_the_last_records_and_then_a_trim_and_a_move() {
     for id in [2, 3].map(node) {
         cluster.cut(node(1), id, true);
     }
+    // Their next measurement can take longer than an election timeout.
+    cluster.cut(node(2), node(3), true);
     let in_flight = cluster.enqueue(node(1), count as i32).await;
     for id in [2, 3].map(node) {
         leave(&cluster, id, FREE_MIN / 4).await;
@@ -42,8 +44,10 @@ async fn two_full_followers_take_the_last_records_and_then_a_trim_and_a_move() {
         cluster.cut(node(1), id, false);
     }
     assert_eq!(in_flight.await.unwrap().base_offset, Offset(count as u64));
+    cluster.cut(node(2), node(3), false);
 
     let leader = cluster.partition(node(1));
+    until("the leader is ready", || leader.leadership().borrow().ready).await;
     let next = batch(count as i32 + 1, &records(1));
     let refused = leader.produce(next.clone(), Info::read(&next).unwrap()).await.unwrap_err();
     assert_eq!(refused, ProposeError::QuorumFull { nodes: vec![node(2), node(3)] });
