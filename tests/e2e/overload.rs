@@ -14,7 +14,7 @@ use tidelog_proto::v1::fetch_request::Request as Asked;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::produce_response::Result as Answer;
 use tidelog_proto::v1::{
-    Error, FetchOpen, FetchRecordsRequest, FetchRequest, OffsetBound, ProduceRequest,
+    Error, FetchCredit, FetchOpen, FetchRecordsRequest, FetchRequest, OffsetBound, ProduceRequest,
 };
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::{Builder, Codec, NewRecord};
@@ -219,28 +219,38 @@ impl Attack {
         let value = vec![7; MIB - 1024];
         let batch = one_record(&value);
         self.send(vec![batch; 24]).await;
-        let (mut streams, mut calls, open) = (Vec::new(), JoinSet::new(), Open::default());
+        let (mut streams, mut logs) = (Vec::new(), Vec::new());
+        // Unread responses can fill `limits.client_bytes`, so all streams open before any gets credit.
+        let (before_credit, open) = (Open::default(), Open::default());
         for _ in 0..8 {
-            let log = self.log().await;
-            for _ in 0..8 {
-                let request = FetchOpen {
-                    topic: HOSTILE.to_owned(),
-                    partition: self.partition,
-                    start: Some(OffsetBound::Earliest.into()),
-                    credit_bytes: u64::MAX,
-                    max_bytes: 8 << 20,
-                    ..FetchOpen::default()
-                };
-                let request = FetchRequest { request: Some(Asked::Open(request)) };
-                let requests = stream::iter([request]).chain(open.silence());
-                streams.push(within("a stream opens", log.clone().fetch(requests)).await);
-                let (mut log, request) = (log.clone(), self.records());
-                calls.spawn(async move { log.fetch_records(request).await.map(drop) });
-            }
+            logs.extend(std::iter::repeat_n(self.log().await, 8));
         }
-        let refused = streams.iter().filter_map(|stream| stream.as_ref().err());
-        let refused: Vec<_> = refused.map(Status::message).collect();
-        assert!(refused.is_empty(), "{refused:?}");
+        for log in &mut logs {
+            let request = FetchOpen {
+                topic: HOSTILE.to_owned(),
+                partition: self.partition,
+                start: Some(OffsetBound::Earliest.into()),
+                max_bytes: 8 << 20,
+                ..FetchOpen::default()
+            };
+            let only = |asked| stream::iter([FetchRequest { request: Some(asked) }]);
+            until("the earlier calls have left room for a stream", async || {
+                let requests = only(Asked::Open(request.clone()))
+                    .chain(before_credit.silence())
+                    .chain(only(Asked::Credit(FetchCredit { bytes: u64::MAX })))
+                    .chain(open.silence());
+                let opened = within("a stream opens", log.fetch(requests)).await;
+                assert!(opened.as_ref().err().is_none_or(exhausted), "{opened:?}");
+                opened.map(|stream| streams.push(stream)).is_ok()
+            })
+            .await;
+        }
+        drop(before_credit);
+        let mut calls = JoinSet::new();
+        for mut log in logs {
+            let request = self.records();
+            calls.spawn(async move { log.fetch_records(request).await.map(drop) });
+        }
         // Give the calls that can make progress time to do so.
         tokio::time::sleep(Duration::from_secs(1)).await;
         calls.abort_all();
