@@ -87,7 +87,7 @@ def test_an_unfinished_message_times_out(channel):
 
 def test_the_lists_of_an_sqs_request_are_bounded(cluster):
     queue = Queue(connect(cluster.listeners["sqs"][1], cluster.admin))
-    with fails("InvalidParameterValue", "JSON values"):
+    with fails("InvalidParameterValue", "values, but at most 10000"):
         queue.poll(MessageAttributeNames=["a"] * 20_000)
     with fails("InvalidParameterValue", "bytes"):
         queue.poll(MessageAttributeNames=["a" * 300_000])
