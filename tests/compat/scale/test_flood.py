@@ -141,10 +141,11 @@ def test_all_connections_send_at_once(start, stack, report, protocol):
         ]
         each = (cluster.brokers[1].memory() - idle) // CONNECTIONS
         began = time.monotonic()
-        with pytest.raises(ConnectionError), Connection(cluster.bootstrap) as further:
+        # Another client takes the place of an idle connection.
+        with Connection(cluster.bootstrap) as further:
             further.call(API_VERSIONS)
         report(
-            f"{each} bytes per idle connection; one more is refused in {time.monotonic() - began:.3f} s"
+            f"{each} bytes per idle connection; one more is served in {time.monotonic() - began:.3f} s"
         )
         health = asyncio.to_thread(cluster.cli.run, "cluster", "health")
         *outcomes, text = await asyncio.wait_for(
