@@ -60,6 +60,7 @@ mod config_rule;
 mod config_spec;
 mod config_spelling;
 mod diff;
+mod dispatch;
 mod event_config;
 mod features;
 mod leaders;
