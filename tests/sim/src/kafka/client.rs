@@ -172,7 +172,7 @@ impl Client {
         brokers.iter().for_each(|it| self.learn_address(it.node_id, &it.host, it.port));
         let Some(topic) = self.only(ApiKey::Metadata, topics) else { return };
         if self.succeeded(ApiKey::Metadata, topic.error_code, &METADATA_RETRIABLE) {
-            // The leader epochs of a topic that was created again start anew.
+            // The leader epochs of a topic that was created again start at 0 again.
             if std::mem::replace(&mut self.metadata.borrow_mut().topic_id, topic.topic_id)
                 != topic.topic_id
             {
