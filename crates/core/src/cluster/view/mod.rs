@@ -257,8 +257,11 @@ impl Writer {
             self.written = Arc::clone(machine);
             return Ok(self.current_map());
         }
-        if !matches!(held, Ok(None)) {
-            info!(?held, applied = ?machine.applied(), "the on-disk cache of the metadata is out of date or corrupt; rebuilding it");
+        match held {
+            Ok(None) => {}
+            Ok(Some(_)) if is_whole => info!("rebuilding the outdated cache of the metadata"),
+            Ok(Some(_)) => info!("rebuilding the corrupt cache of the metadata"),
+            Err(err) => info!(%err, "rebuilding the unreadable cache of the metadata"),
         }
         // Serve reads from an in-memory copy during the rebuild. The map on disk must be closed
         // before it can be moved aside, and a full disk could delay the rebuild for a long time.
