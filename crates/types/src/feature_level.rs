@@ -87,6 +87,8 @@ impl FeatureLevel {
     /// The metadata keeps the reports of restores and promotions. Accepted damage becomes a gap, and
     /// a mirror continues the copies that match its source.
     pub const REPORTS: Self = Self(26);
+    /// The journal reuses its files, which have format 2.
+    pub const JOURNAL_REUSE: Self = Self(26);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]

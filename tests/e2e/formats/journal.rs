@@ -4,15 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{ask, copy, files, home};
-use crate::stage::Stage;
+use crate::stage::{Stage, until};
 use crate::upgrade::released;
 
 const RECORDS: [&str; 3] = ["first journaled order", "second journaled order", "third one"];
 
-/// Samples of this format, with frames that have no manifest and with frames that have one.
-fn samples() -> [PathBuf; 2] {
-    let name = format!("journal-{}", tidelog_log::formats::JOURNAL);
-    [home().join(&name), home().join(name + "-manifests")]
+/// A sample of format 1 without manifests, one with them, and one of the current format.
+fn samples() -> [PathBuf; 3] {
+    let current = format!("journal-{}", tidelog_log::formats::JOURNAL);
+    ["journal-1", "journal-1-manifests", &current].map(|name| home().join(name))
 }
 
 /// With `UPDATE=1`, creates a directory that is missing.
@@ -30,7 +30,7 @@ async fn records_that_are_only_in_a_stored_journal_are_read() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a released binary with a journal in TIDELOG_E2E_RELEASED; .ci/full builds it"]
 async fn a_release_replays_a_journal_with_manifests() {
-    let [_, stored] = samples();
+    let [_, stored, _] = samples();
     check(&stored, Stage::with(1, |setup| setup.binary = released()).await).await;
 }
 
@@ -50,8 +50,17 @@ async fn write(stored: &Path) {
     let mut stage = Stage::with(1, |setup| setup.settings = always.parse().unwrap()).await;
     stage.start_all().await;
     ask(&stage, &["topic", "create", "orders", "--partitions", "1"], b"");
+    ask(&stage, &["topic", "create", "earlier", "--partitions", "1"], b"");
     ask(&stage, &["consume", "orders", "--until", "end", "--json"], b"");
     let data = stage.cluster.broker(1).data_dir().to_owned();
+    // The records go to a reused file, in which old frames follow them.
+    for _ in 0..8 {
+        ask(&stage, &["produce", "earlier"], b"drained from the journal\n");
+    }
+    let journal = files(&data).into_iter().find(|path| is_journal(path)).unwrap();
+    let first_frame = || fs::read(&journal).unwrap()[..4096].to_vec();
+    let used = first_frame();
+    until("the journal is drained", async || first_frame() != used).await;
     let is_segment = |path: &PathBuf| path.ends_with("00000000000000000000.log");
     let segments = files(&data).into_iter().filter(is_segment);
     let before: Vec<_> = segments.map(|path| (fs::read(&path).unwrap(), path)).collect();

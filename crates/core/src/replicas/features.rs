@@ -21,6 +21,10 @@ pub(crate) async fn enable(core: Arc<Core>, cluster: Arc<Cluster>) {
     if reaches(&cluster, FeatureLevel::MERGING).await {
         cluster.node.enable_merging();
     }
+    // An older version could not replay the journal.
+    if reaches(&cluster, FeatureLevel::JOURNAL_REUSE).await {
+        cluster.node.enable_journal_reuse();
+    }
 }
 
 async fn reaches(cluster: &Cluster, level: FeatureLevel) -> bool {

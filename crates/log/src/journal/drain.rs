@@ -1,4 +1,4 @@
-//! Draining the journal: syncing the segments that depend on its files, and deleting the files.
+//! Draining the journal: syncing the segments that depend on its files, and emptying the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use tidelog_types::RaftGroupId;
-use tracing::error;
+use tracing::{error, warn};
 
-use super::file::{self, Writer};
-use super::{Journal, PAUSE_TICKS, lock, replay};
+use super::file::Writer;
+use super::{Journal, PAUSE_TICKS, lock, replay, scan};
 use crate::flusher::FlushJob;
 use crate::log::{Log, SegmentSync};
 
@@ -62,19 +62,19 @@ impl FlushJob for DrainJob {
 }
 
 impl Journal {
-    /// Syncs all segments that have entries in the journal, and deletes the journal's files. Writes
-    /// that are journaled in the meantime go to a new file. Blocks.
+    /// Syncs all segments that have entries in the journal, and empties or deletes the journal's
+    /// files. Writes that are journaled in the meantime go to another file. Blocks.
     ///
     /// # Errors
     /// The disk failed. The files are kept, and the call may be repeated.
     pub fn drain(&self) -> io::Result<()> {
         let _one = lock(&self.drain_lock);
-        let files = {
+        let (files, finished) = {
             let mut writer = lock(&self.writer);
-            *writer = None;
             let mut state = self.state();
             state.age_ticks = 0;
-            state.files.clone()
+            let (finished, open) = (state.finished.take(), writer.take());
+            (state.list_files_to_drain(), finished.or(open))
         };
         if files.is_empty() {
             return Ok(());
@@ -82,13 +82,29 @@ impl Journal {
         let members = files.iter().flat_map(|file| file.members.values());
         let failed: BTreeSet<_> =
             members.filter(|member| !self.sync(member)).map(|member| member.group).collect();
-        let paths: Vec<_> = files.into_iter().map(|file| file.path).collect();
+        let mut paths: Vec<_> = files.iter().map(|file| file.path.clone()).collect();
         if !failed.is_empty() {
             self.restore(&paths, &failed)?;
         }
-        replay::remove(&*self.disk, &self.data, &paths)?;
-        self.state().files.drain(..paths.len());
+        let spare = finished.and_then(|writer| self.reuse(writer));
+        paths.retain(|path| spare.as_ref().is_none_or(|spare| spare.path() != path));
+        if !paths.is_empty() {
+            replay::remove(&*self.disk, &self.data, &paths)?;
+        }
+        let mut state = self.state();
+        state.files.drain(..files.len());
+        state.spare = spare.or(state.spare.take());
         Ok(())
+    }
+
+    /// Empties a drained file for the next writes. Returns `None` if it must be deleted instead.
+    fn reuse(&self, writer: Writer) -> Option<Writer> {
+        let state = self.state();
+        let is_wanted = writer.is_reusable() && state.spare.is_none() && state.keeps_spare();
+        let generation = is_wanted.then(|| state.next_generation()).flatten()?;
+        drop(state);
+        let warn = |err: &io::Error| warn!(%err, "cannot reuse a journal file: deleting it");
+        writer.reuse(generation).inspect_err(warn).ok()
     }
 
     /// Drains the journal if it has writes of this Raft group. Call this before changing bytes that
@@ -134,11 +150,13 @@ impl Journal {
                 };
                 found
             };
-            let damage = file::scan(&*self.disk, &path, bytes, |_, _| {});
+            let damage = scan::scan(&*self.disk, &path, bytes, |_, _| {});
             let describe = |position| format!("{} is corrupt at byte {position}", path.display());
             damage.map_err(io::Error::other)?.position.map(describe)
         };
         if damage.is_some() {
+            // Without its writer, the file is deleted. Its disk blocks may be faulty.
+            *lock(&self.writer) = None;
             self.drain()?;
         }
         Ok(damage)

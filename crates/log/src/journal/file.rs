@@ -1,21 +1,19 @@
-//! Writing and reading one journal file.
+//! Writing one journal file.
 
-use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tidelog_types::{RaftGroupId, canary};
+use tidelog_types::canary;
 
-use super::frame::{self, BLOCK_BYTES, Destination, FORMAT, Frame, FrameError};
-use crate::disk::{self, Disk, File, Open};
-use crate::error::OpenError;
+use super::frame::{self, BLOCK_BYTES, Frame, Generation, Place};
+use crate::disk::{Disk, File, Open};
 
 /// The file name extension of journal files.
 const EXTENSION: &str = ".journal";
 
-/// The most zeros that are written ahead of the frames. If a file has not grown, fdatasync need not
-/// write its metadata.
+/// The most zeros that are written ahead of the frames of a file that is used only once. If a file
+/// has not grown, fdatasync need not write its metadata.
 const PREALLOCATE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A larger frame does not preallocate. The zeros would double its cost for little gain.
@@ -37,18 +35,43 @@ pub(super) fn list(disk: &dyn Disk, data: &Path) -> io::Result<Vec<PathBuf>> {
 /// A journal file that frames are appended to. It must not be used after an error.
 pub(super) struct Writer {
     file: Arc<dyn File>,
+    path: PathBuf,
+    /// `None` if the file is used only once.
+    generation: Option<Generation>,
     /// The position of the next frame.
     end: u64,
-    /// The length of the file, including the preallocated zeros.
+    /// The length of the file, including preallocated zeros and old data.
     file_end: u64,
+    /// The fingerprint of each block of a file that can be reused.
+    fingerprints: Vec<u32>,
 }
 
 impl Writer {
     /// Durably creates an empty file in the directory `data`.
-    pub(super) fn create(disk: &dyn Disk, data: &Path, path: &Path) -> io::Result<Self> {
-        let file = disk.open(path, Open::Create)?;
+    pub(super) fn create(
+        disk: &dyn Disk,
+        data: &Path,
+        path: PathBuf,
+        generation: Option<Generation>,
+    ) -> io::Result<Self> {
+        let file = disk.open(&path, Open::Create)?;
         disk.sync_dir(data)?;
-        Ok(Self { file, end: 0, file_end: 0 })
+        Ok(Self { file, path, generation, end: 0, file_end: 0, fingerprints: Vec::new() })
+    }
+
+    /// Durably empties the file, by starting another generation in its first block.
+    pub(super) fn reuse(mut self, generation: Generation) -> io::Result<Self> {
+        assert!(self.is_reusable(), "the fingerprints of a reused file are known");
+        (self.generation, self.end) = (Some(generation), 0);
+        self.append(Frame::new()).map(|()| self)
+    }
+
+    pub(super) const fn is_reusable(&self) -> bool {
+        self.generation.is_some()
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// The size of the frames that are synced.
@@ -63,15 +86,18 @@ impl Writer {
 
     /// Writes and syncs a frame.
     pub(super) fn append(&mut self, frame: Frame) -> io::Result<()> {
-        let [head, mut rest] = frame.finish(self.end);
-        let bytes = head.len() + rest.len();
+        let bytes = frame.padded_bytes();
         let end = self.end + bytes as u64;
-        if end > self.file_end {
-            let is_small = bytes <= PREALLOCATING_FRAME_BYTES_MAX;
-            let zeros = if is_small { self.end.min(PREALLOCATE_BYTES_MAX) } else { 0 };
-            rest.resize(rest.len() + zeros as usize, 0);
-            self.file_end = end + zeros;
+        let next_block = self.fingerprints.get(end as usize / BLOCK_BYTES).copied();
+        let next_block = next_block.unwrap_or_else(|| frame::fingerprint(&[]));
+        let place = Place { position: self.end, generation: self.generation, next_block };
+        let [head, mut rest] = frame.finish(place);
+        if self.is_reusable() {
+            self.note_fingerprints(&head, &rest);
+        } else if end > self.file_end && bytes <= PREALLOCATING_FRAME_BYTES_MAX {
+            rest.resize(rest.len() + self.end.min(PREALLOCATE_BYTES_MAX) as usize, 0);
         }
+        self.file_end = self.file_end.max(self.end + (head.len() + rest.len()) as u64);
         self.file.write_at(&[IoSlice::new(&head), IoSlice::new(&rest)], self.end)?;
         if !canary!(AckBeforeFsync) {
             self.file.sync_data()?;
@@ -79,108 +105,17 @@ impl Writer {
         self.end = end;
         Ok(())
     }
-}
 
-/// The parts of a journal file that are unreadable, or are neither zeros nor a valid frame. Zeros
-/// before a frame count too, because frames are written without gaps.
-#[derive(Debug, Default)]
-pub(super) struct Damage {
-    /// Where the first such part starts, if there is one.
-    pub(super) position: Option<u64>,
-    /// The Raft groups in the manifests of the damaged frames.
-    listed: BTreeSet<RaftGroupId>,
-    /// Whether a damaged part has no intact manifest, and so may have held any Raft group.
-    is_unlisted: bool,
-}
-
-impl Damage {
-    /// Whether a write of `group` may have been in a damaged part.
-    pub(super) fn affects(&self, group: RaftGroupId) -> bool {
-        self.is_unlisted || self.listed.contains(&group)
-    }
-
-    fn add_listed(&mut self, position: u64, groups: Vec<RaftGroupId>) {
-        self.position.get_or_insert(position);
-        self.listed.extend(groups);
-    }
-
-    fn add_unlisted(&mut self, position: u64) {
-        self.position.get_or_insert(position);
-        self.is_unlisted = true;
-    }
-}
-
-/// Passes each write in the valid frames of a journal file to `visit`, in order, and returns the
-/// file's damage. Reads at most `bytes_max` bytes.
-pub(super) fn scan(
-    disk: &dyn Disk,
-    path: &Path,
-    bytes_max: u64,
-    mut visit: impl FnMut(Destination, &[u8]),
-) -> Result<Damage, OpenError> {
-    let file = disk::open_to_read(disk, path).map_err(OpenError::io("open", path))?;
-    let end = file.len().map_err(OpenError::io("open", path))?.min(bytes_max);
-    let (mut position, mut frames_end, mut damage) = (0, 0, Damage::default());
-    let mut buffer = Vec::new();
-    while position < end {
-        let decoded = match read_frame(&*file, position, &mut buffer) {
-            Ok(Block::Zeros) => {
-                position += BLOCK_BYTES as u64;
-                continue;
-            }
-            Ok(Block::Frame) => frame::decode(&buffer),
-            Err(err) if !disk::is_unreadable(&err) => return Err(OpenError::io("read", path)(err)),
-            Ok(Block::Other) | Err(_) => Err(FrameError::Invalid),
-        };
-        if frames_end < position {
-            damage.add_unlisted(frames_end);
+    /// Remembers the blocks of the next frame, which consists of `head` and `rest`.
+    fn note_fingerprints(&mut self, head: &[u8], rest: &[u8]) {
+        let first = self.end as usize / BLOCK_BYTES;
+        let blocks = first..first + (head.len() + rest.len()) / BLOCK_BYTES;
+        self.fingerprints.resize(self.fingerprints.len().max(blocks.end), 0);
+        for (number, fingerprint) in self.fingerprints[blocks].iter_mut().enumerate() {
+            let start = number * BLOCK_BYTES;
+            let in_head = head.get(start..).unwrap_or_default();
+            let in_rest = &rest[start.saturating_sub(head.len())..];
+            *fingerprint = frame::fingerprint(in_head.iter().chain(in_rest));
         }
-        let bytes = match decoded {
-            Ok(writes) => {
-                writes.into_iter().for_each(|(to, data)| visit(to, data));
-                buffer.len()
-            }
-            // Trust only the first frame's version. After a damaged frame, we may be looking at a
-            // record's value, which a client can make look like a frame.
-            Err(FrameError::NewerFormat(format)) if position == 0 => {
-                let path = path.to_owned();
-                return Err(OpenError::NewerFormat { path, format, supported: FORMAT });
-            }
-            Err(_) => match frame::manifest(&buffer, position) {
-                // For the same reason, a manifest must not make us skip what may be valid frames.
-                Some(manifest) if !damage.is_unlisted => {
-                    damage.add_listed(position, manifest.groups);
-                    manifest.bytes
-                }
-                _ => {
-                    damage.add_unlisted(position);
-                    BLOCK_BYTES
-                }
-            },
-        };
-        position += bytes.next_multiple_of(BLOCK_BYTES) as u64;
-        frames_end = position;
     }
-    Ok(damage)
-}
-
-/// What a block of a journal file starts with.
-enum Block {
-    Zeros,
-    Frame,
-    Other,
-}
-
-/// Reads the block at `position` into `buffer`. If the block starts a frame, reads exactly that
-/// frame, without verifying it.
-fn read_frame(file: &dyn File, position: u64, buffer: &mut Vec<u8>) -> io::Result<Block> {
-    buffer.resize(BLOCK_BYTES, 0);
-    let read = disk::read(file, buffer, position)?;
-    buffer.truncate(read);
-    let Some(bytes) = frame::claimed_bytes(buffer, position) else {
-        return Ok(if buffer.iter().all(|byte| *byte == 0) { Block::Zeros } else { Block::Other });
-    };
-    buffer.resize(bytes, 0);
-    let is_whole = bytes <= read || disk::read(file, buffer, position)? == bytes;
-    Ok(if is_whole { Block::Frame } else { Block::Other })
 }

@@ -1,15 +1,16 @@
-//! The format of a journal file: a sequence of frames, followed by zeros.
+//! The format of a journal file: a sequence of frames, followed by zeros or, in a reused file, by
+//! old data.
 //!
 //! A frame holds the writes that one fdatasync made durable. It starts at a multiple of 4,096 bytes
 //! and is padded with zeros, so writing a frame never touches a disk block of an earlier one.
 //!
 //! ```text
 //! frame:   0  magic        8  "tidejrnl"
-//!          8  format       4  1
+//!          8  format       4  1 or 2
 //!         12  crc32c       4  of all other bytes of the frame, without the padding
 //!         16  position     8  where the frame starts in the file
 //!         24  bytes        4  the size of the frame, without the padding
-//!         28  zero         4
+//!         28  next block   4  format 2: the fingerprint of the block after the frame
 //!         32  the manifest, then the writes
 //!
 //! write:   0  Raft group  20
@@ -29,13 +30,29 @@
 //! manifest data:  Raft groups  20 each
 //!                 crc32c        4  of the frame's bytes from its position field up to here
 //! ```
+//!
+//! Only files of format 2 are reused. Two fields keep their frames apart from the old data:
+//!
+//! - Each use of a file has a random generation, which is in the generation field of every manifest.
+//!   The first frame decides the generation of the file. A reused file starts with an empty frame.
+//! - A fingerprint is the CRC of a block's first 128 bytes. If the block after the last frame has
+//!   changed since that frame was written, it held a frame that is torn or corrupt. An end marker
+//!   would tell the same, but would cost one more block in every write.
+
+use std::num::NonZeroU64;
 
 use tidelog_types::{LogIndex, RaftGroupId};
 
 use crate::wire::Reader;
 
-/// The format version that this build writes.
-pub(crate) const FORMAT: u32 = 1;
+/// The newest format version that this build reads and writes.
+pub(crate) const FORMAT: u32 = 2;
+
+/// The format version of files that are not reused, which have no generation.
+const SINGLE_USE_FORMAT: u32 = 1;
+
+/// The generation of a file of format 2.
+pub(super) type Generation = NonZeroU64;
 
 /// Frames start at multiples of this size.
 pub(super) const BLOCK_BYTES: usize = 4096;
@@ -52,7 +69,11 @@ const WRITE_HEADER_BYTES: usize = 48;
 const GROUP_BYTES: usize = 20;
 const CRC_BYTES: usize = 4;
 
-/// The destination that marks a write as the manifest.
+/// How many bytes at the start of a block its fingerprint covers. They include the generation of a
+/// frame that starts there.
+const FINGERPRINT_BYTES: usize = 128;
+
+/// The destination that marks a write as the manifest, apart from its generation.
 const MANIFEST: Destination = Destination {
     group: RaftGroupId::METADATA,
     first_index: LogIndex::ZERO,
@@ -68,6 +89,21 @@ pub(crate) struct Destination {
     /// Distinguishes the file from earlier and later files with the same name.
     pub(crate) generation: u64,
     pub(crate) position: u64,
+}
+
+impl Destination {
+    fn is_manifest(self) -> bool {
+        Self { generation: 0, ..self } == MANIFEST
+    }
+}
+
+/// Where a frame is written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place {
+    pub(super) position: u64,
+    pub(super) generation: Option<Generation>,
+    /// The fingerprint of the block after the frame.
+    pub(super) next_block: u32,
 }
 
 /// A frame that is being filled.
@@ -104,19 +140,36 @@ impl Frame {
         );
     }
 
-    /// Returns the two buffers to write at `position`: the header with the manifest, and the writes
-    /// with the padding.
-    pub(super) fn finish(mut self, position: u64) -> [Vec<u8>; 2] {
-        let manifest_bytes = self.groups.len() * GROUP_BYTES + CRC_BYTES;
-        let bytes = HEADER_BYTES + WRITE_HEADER_BYTES + manifest_bytes + self.writes.len();
+    /// The size of the finished frame, with its padding.
+    pub(super) fn padded_bytes(&self) -> usize {
+        self.bytes().next_multiple_of(BLOCK_BYTES)
+    }
+
+    fn bytes(&self) -> usize {
+        HEADER_BYTES + WRITE_HEADER_BYTES + self.manifest_bytes() + self.writes.len()
+    }
+
+    fn manifest_bytes(&self) -> usize {
+        self.groups.len() * GROUP_BYTES + CRC_BYTES
+    }
+
+    /// Returns the two buffers to write: the header with the manifest, and the writes with the
+    /// padding.
+    pub(super) fn finish(mut self, place: Place) -> [Vec<u8>; 2] {
+        let bytes = self.bytes();
         assert!(bytes <= BYTES_MAX, "only small writes are journaled");
+        let (format, generation, next_block) = match place.generation {
+            Some(generation) => (FORMAT, generation.get(), place.next_block),
+            None => (SINGLE_USE_FORMAT, 0, 0),
+        };
         let mut frame = Vec::with_capacity(bytes - self.writes.len());
         frame.resize(HEADER_BYTES, 0);
         frame[..8].copy_from_slice(MAGIC);
-        frame[8..12].copy_from_slice(&FORMAT.to_be_bytes());
-        frame[16..24].copy_from_slice(&position.to_be_bytes());
+        frame[8..12].copy_from_slice(&format.to_be_bytes());
+        frame[16..24].copy_from_slice(&place.position.to_be_bytes());
         frame[24..28].copy_from_slice(&(bytes as u32).to_be_bytes());
-        put_write_header(&mut frame, MANIFEST, manifest_bytes);
+        frame[28..32].copy_from_slice(&next_block.to_be_bytes());
+        put_write_header(&mut frame, Destination { generation, ..MANIFEST }, self.manifest_bytes());
         frame.extend(self.groups.iter().flat_map(|group| group.to_bytes()));
         let manifest_crc = crc32c::crc32c(&frame[16..]);
         frame.extend_from_slice(&manifest_crc.to_be_bytes());
@@ -137,6 +190,25 @@ fn put_write_header(out: &mut Vec<u8>, to: Destination, bytes: usize) {
 
 fn checksum(frame: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&frame[..12]), &frame[16..])
+}
+
+/// The fingerprint of a block that starts with `bytes`. Missing bytes count as zeros.
+pub(super) fn fingerprint<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u32 {
+    let mut start = [0; FINGERPRINT_BYTES];
+    start.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
+    crc32c::crc32c(&start)
+}
+
+/// The generation that `block` claims for its frame, if it starts one of format 2.
+pub(super) fn claimed_generation(block: &[u8]) -> Option<Generation> {
+    let format = Reader::new(block.get(8..)?).u32();
+    let (to, _) = take_write_header(&mut Reader::new(block.get(HEADER_BYTES..)?));
+    Generation::new(to.generation).filter(|_| to.is_manifest() && format != SINGLE_USE_FORMAT)
+}
+
+/// The fingerprint that a frame of format 2 gives for the block after it.
+pub(super) fn claimed_next_block(frame: &[u8]) -> u32 {
+    Reader::new(frame.get(28..).unwrap_or_default()).u32()
 }
 
 /// The size of the frame that `block` claims to start, or `None` if it has no plausible header.
@@ -160,7 +232,7 @@ pub(super) fn decode(frame: &[u8]) -> Result<Vec<(Destination, &[u8])>, FrameErr
     let (header, mut rest) = frame.split_at_checked(HEADER_BYTES).ok_or(FrameError::Invalid)?;
     let mut header = Reader::new(&header[8..]);
     match (header.u32(), header.u32() == checksum(frame)) {
-        (FORMAT, true) => {}
+        (SINGLE_USE_FORMAT | FORMAT, true) => {}
         (format, true) if format > FORMAT => return Err(FrameError::NewerFormat(format)),
         _ => return Err(FrameError::Invalid),
     }
@@ -168,7 +240,7 @@ pub(super) fn decode(frame: &[u8]) -> Result<Vec<(Destination, &[u8])>, FrameErr
     while !rest.is_empty() {
         writes.push(take_write(&mut rest).ok_or(FrameError::Invalid)?);
     }
-    writes.retain(|(to, _)| *to != MANIFEST);
+    writes.retain(|(to, _)| !to.is_manifest());
     Ok(writes)
 }
 
@@ -184,7 +256,7 @@ pub(super) struct Manifest {
 pub(super) fn manifest(start: &[u8], position: u64) -> Option<Manifest> {
     let bytes = claimed_bytes(start, position)?;
     let mut rest = start.get(HEADER_BYTES..)?;
-    let (_, data) = take_write(&mut rest).filter(|(to, _)| *to == MANIFEST)?;
+    let (_, data) = take_write(&mut rest).filter(|(to, _)| to.is_manifest())?;
     let (groups, crc) = data.split_last_chunk::<CRC_BYTES>()?;
     let covered = &start[16..HEADER_BYTES + WRITE_HEADER_BYTES + groups.len()];
     let groups = groups.as_chunks::<GROUP_BYTES>().0.iter().copied().map(RaftGroupId::from_bytes);
@@ -195,10 +267,15 @@ pub(super) fn manifest(start: &[u8], position: u64) -> Option<Manifest> {
 /// Splits the first write off `rest`.
 fn take_write<'a>(rest: &mut &'a [u8]) -> Option<(Destination, &'a [u8])> {
     let mut reader = Reader::new(rest);
-    let (group, bytes) = (RaftGroupId::from_bytes(reader.array()), reader.u32() as usize);
-    let (first_index, generation) = (LogIndex(reader.u64()), reader.u64());
-    let to = Destination { group, first_index, generation, position: reader.u64() };
+    let (to, bytes) = take_write_header(&mut reader);
     let (data, later) = reader.rest().split_at_checked(bytes).filter(|_| !reader.overrun())?;
     *rest = later;
     Some((to, data))
+}
+
+/// Reads where a write goes, and its size.
+fn take_write_header(reader: &mut Reader<'_>) -> (Destination, usize) {
+    let (group, bytes) = (RaftGroupId::from_bytes(reader.array()), reader.u32() as usize);
+    let (first_index, generation) = (LogIndex(reader.u64()), reader.u64());
+    (Destination { group, first_index, generation, position: reader.u64() }, bytes)
 }

@@ -8,7 +8,8 @@
 //! 2. The round appends a copy of all those bytes to the journal file, and syncs that file. The
 //!    entries are now durable, and their callbacks run.
 //! 3. Once the file has saved enough fsyncs, and at least every 30 seconds, a [drain] syncs the
-//!    segments and deletes the file.
+//!    segments and empties the file. A later round reuses it, because syncing a file that grows
+//!    costs more, and so does filling it with zeros first.
 //!
 //! After a crash, a [replay] writes the copies to the segments again before any log is
 //! opened. So readers, recovery and repair see only segments, and never read the journal.
@@ -19,9 +20,10 @@
 //!
 //! # Invariants
 //!
-//! - A journal file is deleted only after the segments of all its writes are synced.
+//! - A journal file is emptied or deleted only after the segments of all its writes are synced.
 //! - The journal never holds bytes that differ from those in the segment: a log drains the journal
 //!   before it truncates a segment.
+//! - So the order in which files are replayed does not matter.
 //! - A frame is synced before the next is written.
 //!
 //! Lock order: a log's flush lock, `drain_lock`, `writer`, `state`. A round holds the flush locks
@@ -32,6 +34,7 @@ mod file;
 mod frame;
 mod replay;
 mod round;
+mod scan;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -44,11 +47,13 @@ use tidelog_types::RaftGroupId;
 use self::drain::JournalFile;
 pub(crate) use self::drain::Member;
 use self::file::Writer;
+use self::frame::Generation;
 pub(crate) use self::frame::{Destination, FORMAT, Frame};
 use self::round::Rounds;
 use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::flusher::Flusher;
+use crate::log::Generations;
 use crate::stats::Stats;
 
 /// The largest write of one log that is journaled. A larger write is cheaper to sync than to write
@@ -66,7 +71,8 @@ const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// The journal is not used while it has more files than this, because drains are not keeping up.
 const FILES_MAX: usize = 2;
 
-/// The age, in ticks, at which a journal file is drained.
+/// The age, in ticks, at which a journal file is drained. An empty file is deleted once the journal
+/// has been unused for as long.
 const AGE_TICKS_MAX: u32 = 30;
 
 /// For how many ticks the journal is not used after it has failed.
@@ -99,8 +105,16 @@ struct State {
     paused_ticks: u32,
     /// The number of ticks since the first write after the last drain.
     age_ticks: u32,
-    /// The files on disk, oldest first.
+    /// The number of ticks since the last write.
+    idle_ticks: u32,
+    /// The files that wait for a drain, oldest first.
     files: Vec<JournalFile>,
+    /// One of `files` that takes no more frames, and can be reused after the drain.
+    finished: Option<Writer>,
+    /// An emptied file, which takes the place of the next new one.
+    spare: Option<Writer>,
+    /// `None` while files must not be reused.
+    generations: Option<Generations>,
     next_number: u64,
     /// The job that runs rounds, if it is queued or running.
     rounds: Weak<Rounds>,
@@ -115,6 +129,24 @@ impl State {
             && !self.is_low_on_space
             && self.paused_ticks == 0
             && self.files.len() <= FILES_MAX
+    }
+
+    fn keeps_spare(&self) -> bool {
+        self.logs_min.is_some() && !self.is_low_on_space && self.idle_ticks < AGE_TICKS_MAX
+    }
+
+    fn next_generation(&self) -> Option<Generation> {
+        let random = self.generations.as_ref()?();
+        Some(Generation::new(random).unwrap_or(Generation::MAX))
+    }
+
+    /// The files that a drain empties, which include a spare file that is no longer wanted.
+    fn list_files_to_drain(&mut self) -> Vec<JournalFile> {
+        if !self.keeps_spare() {
+            let spare = self.spare.take();
+            self.files.extend(spare.map(|spare| JournalFile::new(spare.path().to_owned())));
+        }
+        self.files.clone()
     }
 
     /// Whether the newest file, which has grown to `bytes`, takes no more frames. It keeps growing
@@ -162,23 +194,35 @@ impl Journal {
         self.state().logs_min = logs_min;
     }
 
+    /// Makes new files reusable. `generations` must not be predictable.
+    ///
+    /// Versions before feature level 26 cannot read such files. Call this only if no such version can
+    /// open the data directory again.
+    #[doc(hidden)]
+    pub fn enable_reuse(&self, generations: Generations) {
+        self.state().generations = Some(generations);
+    }
+
     /// Sets whether the disk is low on space. If so, the journal is not used, and the next tick
     /// deletes its files.
     pub fn set_low_on_space(&self, is_low: bool) {
         self.state().is_low_on_space = is_low;
     }
 
-    /// The disk space that the journal's files take until they are drained.
+    /// The disk space that the journal's files take until it is unused.
     #[doc(hidden)]
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
-        self.state().files.iter().map(|file| file.bytes).sum()
+        let state = self.state();
+        let spare = state.spare.as_ref().map(Writer::file_bytes);
+        state.files.iter().map(|file| file.bytes).chain(spare).sum()
     }
 
     /// Whether the journal has no files, so that all acknowledged entries are in synced segments.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.state().files.is_empty()
+        let state = self.state();
+        state.files.is_empty() && state.spare.is_none()
     }
 
     /// Counts a log's small write, and returns whether the log should use the journal for it.
@@ -197,11 +241,14 @@ impl Journal {
         state.ticks += 1;
         state.active_logs = [0, state.active_logs[0]];
         state.paused_ticks = state.paused_ticks.saturating_sub(1);
-        if state.files.is_empty() {
-            return;
-        }
-        state.age_ticks += 1;
-        if state.age_ticks >= AGE_TICKS_MAX || state.files.len() > 1 || !state.is_active() {
+        state.idle_ticks = state.idle_ticks.saturating_add(1);
+        let is_due = if state.files.is_empty() {
+            state.spare.is_some() && !state.keeps_spare()
+        } else {
+            state.age_ticks += 1;
+            state.age_ticks >= AGE_TICKS_MAX || state.files.len() > 1 || !state.is_active()
+        };
+        if is_due {
             drop(state);
             self.drain_later();
         }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use tidelog_types::{LogIndex, RaftGroupId};
 use tracing::{error, info, warn};
 
-use super::file;
 use super::frame::Destination;
+use super::{file, scan};
 use crate::disk::{self, Disk, File, Open};
 use crate::error::OpenError;
 use crate::log::{directory, file_name, write_behind_marker, write_torn_marker};
@@ -107,7 +107,7 @@ fn replay_once(
                 segments.write(to, bytes);
             }
         };
-        let damage = file::scan(disk, path, u64::MAX, write)?;
+        let damage = scan::scan(disk, path, u64::MAX, write)?;
         if let Some(position) = damage.position {
             torn.extend(groups.iter().filter(|group| damage.affects(**group)));
             let partitions = torn.len();

@@ -85,21 +85,29 @@ impl Journal {
         members: impl Iterator<Item = Member>,
     ) -> io::Result<()> {
         let mut writer = lock(&self.writer);
-        let path = {
+        let to_create = {
             let mut state = self.state();
+            state.idle_ticks = 0;
+            let mut to_create = None;
             if writer.is_none() {
-                state.next_number += 1;
-                let path = file::path(&self.data, state.next_number);
+                *writer = state.spare.take();
+                let path =
+                    writer.as_ref().map(|spare| spare.path().to_owned()).unwrap_or_else(|| {
+                        state.next_number += 1;
+                        let path = file::path(&self.data, state.next_number);
+                        to_create = Some((path.clone(), state.next_generation()));
+                        path
+                    });
                 state.files.push(JournalFile::new(path));
             }
             // Record the members first: a write that fails may still reach the disk.
             let file = state.files.last_mut().expect("the file that is being written is listed");
             members.for_each(|member| file.add(member));
-            writer.is_none().then(|| file.path.clone())
+            to_create
         };
         let appended = (|| {
-            if let Some(path) = path {
-                *writer = Some(Writer::create(&*self.disk, &self.data, &path)?);
+            if let Some((path, generation)) = to_create {
+                *writer = Some(Writer::create(&*self.disk, &self.data, path, generation)?);
             }
             let writer = writer.as_mut().expect("the file was just created");
             let start = writer.bytes();
@@ -115,10 +123,9 @@ impl Journal {
             file.bytes = writer.file_bytes();
         }
         let takes_more = appended.as_ref().is_ok_and(|bytes| !state.is_file_full(*bytes));
-        drop(state);
         if !takes_more {
-            *writer = None;
-            drop(writer);
+            state.finished = writer.take().filter(|_| appended.is_ok());
+            drop((state, writer));
             self.drain_later();
         }
         appended.map(drop)

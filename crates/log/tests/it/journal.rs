@@ -12,24 +12,24 @@ use tidelog_types::{LogIndex, PartitionId, RaftGroupId};
 
 use crate::support::*;
 
-const LOGS: u32 = 5;
+pub(crate) const LOGS: u32 = 5;
 
 /// The distance between frames that hold one small write for each log.
-const FRAME_BYTES: u64 = 4096;
+pub(crate) const FRAME_BYTES: u64 = 4096;
 
 /// How often a replay writes and syncs a segment before it gives up.
 const REPLAY_ATTEMPTS: u64 = 3;
 
 /// A node with several logs, all of which use the journal.
-struct Fixture {
-    disk: SimDisk,
-    node: Node,
-    logs: Vec<Arc<Log>>,
+pub(crate) struct Fixture {
+    pub(crate) disk: SimDisk,
+    pub(crate) node: Node,
+    pub(crate) logs: Vec<Arc<Log>>,
     completions: Completions,
 }
 
 impl Fixture {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let disk = SimDisk::new();
         let node = Node::stepped(&disk).segment_bytes(1 << 20);
         let logs = create_logs(&node);
@@ -38,11 +38,11 @@ impl Fixture {
     }
 
     /// Appends one entry to every log, flushes them, and returns the number of fsyncs.
-    fn round_of(&self, value_bytes: usize) -> u64 {
+    pub(crate) fn round_of(&self, value_bytes: usize) -> u64 {
         self.round_among(&self.logs, value_bytes)
     }
 
-    fn round_among(&self, logs: &[Arc<Log>], value_bytes: usize) -> u64 {
+    pub(crate) fn round_among(&self, logs: &[Arc<Log>], value_bytes: usize) -> u64 {
         let before = self.node.env.votes.stats().syncs();
         for log in logs {
             let entry = next_records(&log.log_tail(), 1, 1, value_bytes);
@@ -52,28 +52,28 @@ impl Fixture {
         self.node.env.votes.stats().syncs() - before
     }
 
-    fn round(&self) -> u64 {
+    pub(crate) fn round(&self) -> u64 {
         self.round_of(100)
     }
 
-    fn tick(&self, times: u32) {
+    pub(crate) fn tick(&self, times: u32) {
         for _ in 0..times {
             self.node.env.votes.tick();
             self.node.step();
         }
     }
 
-    fn files(&self) -> Vec<PathBuf> {
+    pub(crate) fn files(&self) -> Vec<PathBuf> {
         let names = self.disk.list(&data()).unwrap().into_iter();
         names.filter(|name| name.ends_with(".journal")).map(|name| data().join(name)).collect()
     }
 
-    fn fail(&self, action: Action, path: &str, times: u64) {
+    pub(crate) fn fail(&self, action: Action, path: &str, times: u64) {
         self.disk.fail(Fault { action, path: path.into(), after: 0, times: times as _ });
     }
 
     /// Cuts the power, and checks that every log has exactly `entries` entries.
-    fn assert_survives(&self, entries: u64) {
+    pub(crate) fn assert_survives(&self, entries: u64) {
         self.disk.crash(CrashPlan::LoseAll);
         let node = Node::start(&self.disk);
         assert_eq!(self.files(), Vec::<PathBuf>::new(), "startup deletes the journal");
@@ -99,7 +99,7 @@ fn create_logs(node: &Node) -> Vec<Arc<Log>> {
     (0..LOGS).map(create).collect()
 }
 
-fn open(node: &Node, number: u32) -> Result<Arc<Log>, OpenError> {
+pub(crate) fn open(node: &Node, number: u32) -> Result<Arc<Log>, OpenError> {
     Log::open(node.env.clone(), id(number), node.config.clone()).map(|opened| opened.log)
 }
 
@@ -381,7 +381,7 @@ fn no_flipped_bit_loses_an_entry_unnoticed() {
 }
 
 /// The logs that must compare their end with their replicas after a restart on `disk`.
-fn marked_logs(disk: &SimDisk) -> Vec<u32> {
+pub(crate) fn marked_logs(disk: &SimDisk) -> Vec<u32> {
     let node = Node::start(disk);
     (0..LOGS).filter(|number| Log::has_torn_marker(&node.env, id(*number)).unwrap()).collect()
 }
@@ -477,13 +477,13 @@ fn a_journal_of_a_newer_version_is_kept_and_stops_the_startup() {
     let path = it.files().remove(0);
     let mut bytes = disk::read_all(&it.disk, &path).unwrap();
     let end = u32::from_be_bytes(bytes[24..28].try_into().unwrap()) as usize;
-    bytes[11] = 2;
+    bytes[11] = 3;
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[..12]), &bytes[16..end]);
     bytes[12..16].copy_from_slice(&crc.to_be_bytes());
     disk::replace(&it.disk, &path, &bytes).unwrap();
     let flusher = Arc::new(InlineFlusher::default());
     let err = Node::with(Arc::new(it.disk.clone()), data(), flusher, None).err().unwrap();
-    assert!(matches!(err, OpenError::NewerFormat { format: 2, .. }), "{err}");
+    assert!(matches!(err, OpenError::NewerFormat { format: 3, .. }), "{err}");
     assert_eq!(it.files(), [path]);
 }
 

@@ -13,6 +13,7 @@ mod faults;
 mod full;
 mod golden;
 mod journal;
+mod journal_reuse;
 mod many_keys;
 mod merging;
 mod page_cache;

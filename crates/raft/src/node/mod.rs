@@ -318,6 +318,13 @@ impl Node {
         self.shared.votes.journal().set_logs_min((partitions_min > 0).then_some(partitions_min));
     }
 
+    /// Lets the journal reuse its files. Call this only once the cluster has reached
+    /// [`FeatureLevel::JOURNAL_REUSE`](tidelog_types::FeatureLevel::JOURNAL_REUSE).
+    #[doc(hidden)]
+    pub fn enable_journal_reuse(&self) {
+        self.shared.votes.journal().enable_reuse(Arc::clone(&self.shared.env.entropy));
+    }
+
     /// Sets the addresses of the brokers' internal listeners.
     pub fn set_addresses(&self, addresses: BTreeMap<NodeId, String>) {
         self.shared.peers.set_addresses(addresses);

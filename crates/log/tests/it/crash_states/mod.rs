@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use check::{Event, Expected, check, check_kill};
 use liar::{Skipped, SkippingDisk};
-use script::{run, run_journaled, run_random, run_recycling};
+use script::{run, run_journaled, run_random, run_recycling, run_reusing_journal};
 use tidelog_log::sim::{CrashPlan, Image, Op, SimDisk, Timeline};
 
 /// The ways in which a power loss can affect these unsynced operations.
@@ -152,6 +152,24 @@ fn every_crash_state_with_the_journal_recovers() {
     for skipped in [Skipped::Journal, Skipped::DataDirectory, Skipped::Entries] {
         let (ops, events) =
             run_journaled(|disk, armed| Arc::new(SkippingDisk { disk, armed, skipped }));
+        assert!(enumerate(&ops, &events).violation.is_some(), "{skipped:?} was not missed");
+    }
+}
+
+#[test]
+fn every_crash_state_of_a_reused_journal_file_recovers() {
+    let (ops, events) = run_reusing_journal(|disk, _| Arc::new(disk));
+    let is_journal =
+        |op: &Op| matches!(op, Op::CreateFile { name, .. } if name.ends_with(".journal"));
+    assert_eq!(count(&ops, is_journal), 1);
+    let found = enumerate(&ops, &events);
+    println!("figure crash states: {}", found.states);
+    println!("figure operations that crashes came between: {}", found.operations);
+    assert_eq!(found.violation, None);
+
+    for skipped in [Skipped::Journal, Skipped::Entries] {
+        let (ops, events) =
+            run_reusing_journal(|disk, armed| Arc::new(SkippingDisk { disk, armed, skipped }));
         assert!(enumerate(&ops, &events).violation.is_some(), "{skipped:?} was not missed");
     }
 }

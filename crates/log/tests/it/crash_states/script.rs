@@ -54,6 +54,14 @@ impl Script {
         self.node.env.votes.journal().set_logs_min(uses.then_some(1));
     }
 
+    fn reuse_journal_files(&self) {
+        self.node.env.votes.journal().enable_reuse(Arc::clone(&self.node.env.generations));
+    }
+
+    fn drain_journal(&self) {
+        self.node.env.votes.journal().drain().expect("the journal is drained");
+    }
+
     pub(super) fn create(&mut self) {
         self.log = Some(self.node.create());
         self.event(Event::Created);
@@ -293,6 +301,38 @@ pub(super) fn run_journaled(
     (script.disk.recorded(), events)
 }
 
+/// A script in which one journal file is used again and again, with frames of other sizes each time.
+pub(super) fn run_reusing_journal(
+    wrap: impl FnOnce(SimDisk, Arc<AtomicBool>) -> Arc<dyn Disk>,
+) -> (Vec<Op>, Vec<Event>) {
+    let mut script = Script::new(wrap);
+    script.create();
+    script.use_journal(true);
+    script.reuse_journal_files();
+    script.append(&[0, 300]);
+    script.append(&[4200]); // a frame of two blocks
+    script.append(&[100]);
+    script.append(&[200]);
+    script.truncate(2); // drains the journal, whose old frames have the truncated entries
+    script.vote(2);
+    script.append(&[100]); // ends in the middle of an old frame
+    script.append(&[4300]);
+    script.drain_journal();
+    script.append(&[150]); // ends at the start of an old frame
+    script.truncate(3);
+    script.use_journal(false);
+    script.append(&[400]); // replaces entries of both earlier uses
+    script.use_journal(true);
+    for _ in 0..6 {
+        script.append(&[60]); // outgrows the file
+    }
+    script.use_journal(false);
+    script.tick(); // deletes the file
+
+    let events = script.events.lock().expect("events").clone();
+    (script.disk.recorded(), events)
+}
+
 /// A random script, generated from `seed`.
 pub(super) fn run_random(seed: u64) -> (Vec<Op>, Vec<Event>) {
     let mut rng = Rng(seed);
@@ -300,6 +340,9 @@ pub(super) fn run_random(seed: u64) -> (Vec<Op>, Vec<Event>) {
     script.create();
     script.vote(1);
     script.age_recycled(seed as usize % 3);
+    if seed % 4 == 3 {
+        script.reuse_journal_files();
+    }
     let mut next_term = 2;
     for _ in 0..16 {
         script.use_journal(seed % 2 == 1 && rng.below(4) > 0);
