@@ -139,13 +139,13 @@ pub use error::{Error, ErrorKind, OpenError};
 pub use full_disk::{SpaceWaiters, is_full};
 pub use histogram::{Distribution, Histogram};
 pub use journal::Journal;
-#[doc(hidden)]
-pub use log::PrefixRepair;
 pub use log::{
     CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, CopiedLog, Damage,
     DamagedFile, Done, Env, Generations, Listener, Log, NewLog, Opened, RECYCLE_ROUNDS, Read,
     RecordCopy, RecordRepair, Salvaged, Scrub, Scrubbed, SegmentInfo, SegmentRepair,
 };
+#[doc(hidden)]
+pub use log::{PrefixRepair, ReadAhead};
 pub use log_tail::LogTail;
 pub use segment::SegmentSlice;
 pub use stats::Stats;

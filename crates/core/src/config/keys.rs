@@ -358,7 +358,7 @@ keys! {
     "storage.read_rate_max": ByteSize = storage.read_rate_max in "0B" to "10GiB";
     "The maximum rate at which all consumers together read data that is not in `storage.tail_cache`, in bytes per second, or 0 for no limit. If this is below the produce rate, lagging consumers never catch up. If it is too high, a consumer that reads old data can saturate the disk and delay acks to producers."
     "storage.read_percent": u32 = storage.read_percent in "1" to "100";
-    "The percentage of time that fetch streams together may spend reading from disk while the broker receives small, latency-sensitive writes. 100 disables this throttle. Each stream may still read twice as fast as its partition grows, so that it can catch up. A low value slows consumers that read old data, and a high one delays acks to producers."
+    "The percentage of time that fetch streams together may spend reading from disk while the broker receives small, latency-sensitive writes. Reads from the page cache don't count, and 100 disables this throttle. Each stream may still read twice as fast as its partition grows, so that it can catch up. A low value slows consumers that read old data, and a high one delays acks to producers."
     "storage.tail_cache": ByteSize = storage.tail_cache in "1MiB" to "64GiB";
     "The size of the in-memory cache of the last two minutes' entries, across all partitions. If it is too small, consumers and followers read from disk. A higher value uses more memory."
     "storage.commands_segment": ByteSize = storage.commands_segment in "4KiB" to "1GiB";

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use tidelog_log::disk::{Disk, File, Measurement, Open};
+use tidelog_log::disk::{Disk, File, Measurement, Open, Source};
 use tidelog_types::failpoint::{self, Phase};
 
 use super::Faults;
@@ -120,6 +120,14 @@ impl File for FaultyFile {
 
     fn read_new(&self, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
         self.file.read_new(bytes, position)
+    }
+
+    fn read_traced(&self, bytes: usize, position: u64) -> io::Result<(Vec<u8>, Source)> {
+        self.file.read_traced(bytes, position)
+    }
+
+    fn read_ahead(&self, range: Range<u64>) {
+        self.file.read_ahead(range);
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {

@@ -83,6 +83,16 @@ pub struct Measurement {
     pub file_system: u64,
 }
 
+/// Where a read found its bytes.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    /// All of them were in memory.
+    Cache,
+    /// The read may have waited for the disk.
+    Disk,
+}
+
 /// An open file. Positions are absolute: there is no cursor.
 pub trait File: Send + Sync + Debug {
     /// Reads up to `buffer.len()` bytes; fewer only at the end of the file.
@@ -96,6 +106,19 @@ pub trait File: Send + Sync + Debug {
         buffer.truncate(read);
         Ok(buffer)
     }
+
+    /// Like [`File::read_new`], and tells whether the page cache had the bytes. This turns off the
+    /// kernel's read-ahead for the file, because a throttle would not see that traffic. A wrapper
+    /// should forward this call.
+    #[doc(hidden)]
+    fn read_traced(&self, bytes: usize, position: u64) -> io::Result<(Vec<u8>, Source)> {
+        Ok((self.read_new(bytes, position)?, Source::Disk))
+    }
+
+    /// Starts reading a range into the page cache, without waiting for it. A wrapper should forward
+    /// this call.
+    #[doc(hidden)]
+    fn read_ahead(&self, _range: Range<u64>) {}
 
     /// Writes all the slices consecutively. After an error, any part may have been written.
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()>;
@@ -168,6 +191,15 @@ pub(crate) fn read(file: &dyn File, buffer: &mut [u8], position: u64) -> io::Res
 /// Calls [`File::read_new`], retrying once on EIO.
 pub(crate) fn read_new(file: &dyn File, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
     retry_on_eio(|| file.read_new(bytes, position))
+}
+
+/// Calls [`File::read_traced`], retrying once on EIO.
+pub(crate) fn read_traced(
+    file: &dyn File,
+    bytes: usize,
+    position: u64,
+) -> io::Result<(Vec<u8>, Source)> {
+    retry_on_eio(|| file.read_traced(bytes, position))
 }
 
 /// Reads a whole small file.

@@ -12,6 +12,8 @@ use std::time::Duration;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
+#[cfg(target_os = "linux")]
+use super::Source;
 use super::{Disk, File, Measurement, Open};
 
 /// The maximum number of slices in one vectored write (`IOV_MAX` on Linux).
@@ -21,6 +23,10 @@ const SLICES_MAX: usize = 1024;
 /// attempts. After 10 s in total, the error is treated as a disk failure.
 const HANDLE_PAUSE: Duration = Duration::from_millis(10);
 const HANDLE_TRIES: u32 = 1000;
+
+/// The distance between the bytes that stand for a range when the page cache is asked for it.
+#[cfg(target_os = "linux")]
+const PROBE_EVERY_BYTES: usize = 128 * 1024;
 
 /// The real file system. When file descriptors are exhausted, it waits for one to become free.
 #[derive(Clone, Copy, Debug, Default)]
@@ -112,6 +118,23 @@ static BOOT_ID: LazyLock<Option<u64>> = LazyLock::new(|| {
 #[derive(Debug)]
 struct OsFile(fs::File);
 
+#[cfg(target_os = "linux")]
+impl OsFile {
+    /// Advises the kernel about its page cache. That is only a hint, so errors are ignored.
+    fn advise(&self, range: Range<u64>, advice: rustix::fs::Advice) {
+        // Skip an empty range: fadvise would take a length of zero to mean the rest of the file.
+        if let Some(bytes) = std::num::NonZeroU64::new(range.end.saturating_sub(range.start)) {
+            let _ = rustix::fs::fadvise(&self.0, range.start, Some(bytes), advice);
+        }
+    }
+
+    /// Whether the page cache has the byte at `position`. Some file systems cannot tell, and say no.
+    fn is_cached(&self, position: u64) -> bool {
+        let (mut byte, flags) = ([0], rustix::io::ReadWriteFlags::NOWAIT);
+        rustix::io::preadv2(&self.0, &mut [io::IoSliceMut::new(&mut byte)], position, flags).is_ok()
+    }
+}
+
 impl File for OsFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut filled = 0;
@@ -139,6 +162,20 @@ impl File for OsFile {
         // A vector may have more capacity than was requested.
         buffer.truncate(bytes);
         Ok(buffer)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_traced(&self, bytes: usize, position: u64) -> io::Result<(Vec<u8>, Source)> {
+        let range = position..position + bytes as u64;
+        self.advise(range.clone(), rustix::fs::Advice::Random);
+        // Reading all the bytes without waiting would need a zeroed buffer, which costs more.
+        let is_cached = range.rev().step_by(PROBE_EVERY_BYTES).all(|at| self.is_cached(at));
+        Ok((self.read_new(bytes, position)?, if is_cached { Source::Cache } else { Source::Disk }))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_ahead(&self, range: Range<u64>) {
+        self.advise(range, rustix::fs::Advice::WillNeed);
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
@@ -182,11 +219,7 @@ impl File for OsFile {
 
     #[cfg(target_os = "linux")]
     fn uncache(&self, range: Range<u64>) {
-        // Skip an empty range: fadvise would take a length of zero to mean the rest of the file.
-        let Some(bytes) = std::num::NonZeroU64::new(range.end - range.start) else { return };
-        // Ignore errors: fadvise is only a hint to the kernel about its page cache.
-        let _ =
-            rustix::fs::fadvise(&self.0, range.start, Some(bytes), rustix::fs::Advice::DontNeed);
+        self.advise(range, rustix::fs::Advice::DontNeed);
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -219,6 +252,29 @@ mod tests {
         for (bytes, position, expected) in [(0, 0, ""), (3, 1, "bcd"), (9, 4, "ef"), (2, 7, "")] {
             assert_eq!(file.read_new(bytes, position).unwrap(), expected.as_bytes());
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_traced_read_tells_the_page_cache_from_the_disk() {
+        // The usual temporary directory may be in memory.
+        let dir = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        let file = OsDisk.open(&dir.path().join("f"), Open::Create).unwrap();
+        let (bytes, mib) = (vec![7; 16 << 20], 1 << 20);
+        file.write_at(&[IoSlice::new(&bytes)], 0).unwrap();
+        file.sync_all().unwrap();
+        file.uncache(0..bytes.len() as u64);
+        let source = |number: u64| {
+            let (read, source) = file.read_traced(mib, number * mib as u64).unwrap();
+            assert_eq!(read, bytes[..mib]);
+            source
+        };
+        assert_eq!([0, 1, 2, 3].map(source), [Source::Disk; 4], "the kernel does not read ahead");
+        let flags = rustix::io::ReadWriteFlags::NOWAIT;
+        let raw = fs::File::open(dir.path().join("f")).unwrap();
+        let probed = rustix::io::preadv2(raw, &mut [io::IoSliceMut::new(&mut [0])], 0, flags);
+        let expected = if probed == Err(Errno::OPNOTSUPP) { Source::Disk } else { Source::Cache };
+        assert_eq!(source(3), expected);
     }
 
     #[test]

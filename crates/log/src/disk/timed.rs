@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Disk, File, Measurement, Open};
+use super::{Disk, File, Measurement, Open, Source};
 use crate::Histogram;
 
 /// A disk that records the latency of every file and directory sync.
@@ -94,6 +94,14 @@ impl File for TimedFile {
 
     fn read_new(&self, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
         self.file.read_new(bytes, position)
+    }
+
+    fn read_traced(&self, bytes: usize, position: u64) -> io::Result<(Vec<u8>, Source)> {
+        self.file.read_traced(bytes, position)
+    }
+
+    fn read_ahead(&self, range: Range<u64>) {
+        self.file.read_ahead(range);
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {

@@ -92,9 +92,11 @@ impl Selection {
         next < end
     }
 
-    /// Whether another batch of the last one's size would fit. If not, reading on would waste I/O.
-    pub(super) const fn has_room(&self) -> bool {
-        self.budget.0 >= self.last_bytes || !self.has_records
+    /// How many more bytes fit, or `None` if another batch of the last one's size would not. Reading
+    /// on would then waste I/O.
+    pub(super) fn room(&self) -> Option<usize> {
+        let room = if self.has_records { self.budget.0 } else { usize::MAX };
+        (room >= self.last_bytes).then_some(room)
     }
 
     pub(super) fn finish(mut self) -> Vec<SharedBatch> {

@@ -253,22 +253,35 @@ impl Log {
     /// previous one.
     pub(super) fn walk(
         &self,
-        mut segment: Arc<Segment>,
+        segment: Arc<Segment>,
         mut scanner: Scanner,
         chunk: usize,
         mut each: impl FnMut(&Arc<Segment>, Scanned) -> bool,
+    ) -> Result<(), Error> {
+        let each = |segment: &Arc<Segment>, entry| each(segment, entry).then_some(usize::MAX);
+        self.walk_while_room(segment, &mut scanner, chunk, each)
+    }
+
+    /// Like [`Log::walk`], but `each` returns for how many more bytes it has room, or `None` to stop.
+    /// The scan also stops before it would read a larger entry.
+    pub(super) fn walk_while_room(
+        &self,
+        mut segment: Arc<Segment>,
+        scanner: &mut Scanner,
+        chunk: usize,
+        mut each: impl FnMut(&Arc<Segment>, Scanned) -> Option<usize>,
     ) -> Result<(), Error> {
         let mut log_tail: Option<LogTail> = None;
         loop {
             self.touch(&segment);
             let mut next = None;
             loop {
-                while let Some(entry) = segment.next(&mut scanner)? {
+                while let Some(entry) = segment.next(scanner)? {
                     if log_tail.is_some_and(|log_tail| !entry.follows(&log_tail)) {
-                        return Err(segment.gap_error(&scanner, entry.position));
+                        return Err(segment.gap_error(scanner, entry.position));
                     }
                     log_tail = Some(entry.envelope.header.log_tail());
-                    if !each(&segment, entry) {
+                    if each(&segment, entry).is_none_or(|room| scanner.has_unread_above(room)) {
                         return Ok(());
                     }
                 }
@@ -286,12 +299,12 @@ impl Log {
             // A merged segment may have no entries.
             let end = log_tail.or(segment.is_merged().then_some(segment.head.log_tail));
             if end.is_some_and(|end| !segment.head.leads_to(end, next.head.log_tail)) {
-                return Err(segment.gap_error(&scanner, segment.end()));
+                return Err(segment.gap_error(scanner, segment.end()));
             }
             log_tail = Some(next.head.log_tail);
-            scanner = next.scan(chunk)?;
+            scanner.continue_with(next.scan(chunk)?);
             if canary!(RollSkipsOne)
-                && let Some(skipped) = next.next(&mut scanner)?
+                && let Some(skipped) = next.next(scanner)?
             {
                 log_tail = Some(skipped.envelope.header.log_tail());
             }

@@ -53,6 +53,7 @@ use deferred_sync::DeferredSync;
 pub use env::{Config, Done, Env, Generations, Listener, Opened, Read, SegmentInfo};
 pub(crate) use journaled::JournaledFlush;
 pub use prefix_repair::PrefixRepair;
+pub use read::ReadAhead;
 pub use record_repair::RecordRepair;
 pub use recycle::RECYCLE_ROUNDS;
 pub use repair::SegmentRepair;

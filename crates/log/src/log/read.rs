@@ -11,15 +11,27 @@ use super::coalesce::Selection;
 use super::env::Read;
 use super::lookup::CHUNK_BYTES_MAX;
 use super::state::State;
+use crate::disk::Source;
 use crate::error::Error;
 use crate::segment::{CHUNK_BYTES, Segment};
+
+/// Whether a read may start disk reads for the next ones. A throttled consumer's may not.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadAhead {
+    /// Yes.
+    On,
+    /// No.
+    Off,
+}
 
 impl Log {
     /// Reads whole batches from offset `from` up to `until` or [`Log::written_end`]. May block.
     ///
     /// Returns at least one batch if there is any, and up to `bytes_max` bytes. The first batch may
     /// start before `from`. Consecutive batches without records are returned as one, and the
-    /// first batch with records after them may exceed `bytes_max` too.
+    /// first batch with records after them may exceed `bytes_max` too. A read from a file ends before
+    /// a large entry of which only a part would fit.
     pub fn read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
         self.read_shared(from, until, bytes_max).map(|batches| Read::copied(batches, from))
     }
@@ -31,7 +43,19 @@ impl Log {
         until: Offset,
         bytes_max: usize,
     ) -> Result<Vec<SharedBatch>, Error> {
-        self.retry_gone(|| self.try_read(from, until, bytes_max))
+        Ok(self.read_traced(from, until, bytes_max, ReadAhead::On)?.0)
+    }
+
+    /// Like [`Log::read_shared`], and tells whether the read needed the disk.
+    #[doc(hidden)]
+    pub fn read_traced(
+        &self,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+        read_ahead: ReadAhead,
+    ) -> Result<(Vec<SharedBatch>, Source), Error> {
+        self.retry_gone(|| self.try_read(from, until, bytes_max, read_ahead))
     }
 
     /// Like [`Log::read`], but only copies from the cache and never blocks. Returns `None` if
@@ -68,9 +92,10 @@ impl Log {
         from: Offset,
         until: Offset,
         bytes_max: usize,
-    ) -> Result<Vec<SharedBatch>, Error> {
+        read_ahead: ReadAhead,
+    ) -> Result<(Vec<SharedBatch>, Source), Error> {
         if let Some(batches) = self.share_cached(from, until, bytes_max) {
-            return Ok(batches);
+            return Ok((batches, Source::Cache));
         }
         let (end, segment) = {
             let state = self.state();
@@ -81,30 +106,39 @@ impl Log {
             }
             let end = until.min(written_end);
             if from >= end {
-                return Ok(Vec::new());
+                return Ok((Vec::new(), Source::Cache));
             }
             (end, state.segment_from(from))
         };
-        self.read_cold(segment, from, end, bytes_max)
+        self.read_cold(&segment, from..end, bytes_max, read_ahead)
     }
 
     fn read_cold(
         &self,
-        segment: Arc<Segment>,
-        from: Offset,
-        end: Offset,
+        segment: &Arc<Segment>,
+        offsets: Range<Offset>,
         bytes_max: usize,
-    ) -> Result<Vec<SharedBatch>, Error> {
+        read_ahead: ReadAhead,
+    ) -> Result<(Vec<SharedBatch>, Source), Error> {
         let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
-        let scanner = segment.seek(chunk, |points| points.by_offset(from))?;
-        // The segment's index is sparse, so the scan may start a little before offset `from`. Make
-        // the first disk read larger, so that it still reaches all the requested records.
-        let scanner = scanner.at_once(chunk + CHUNK_BYTES);
-        let mut selection = Selection::new(from..end, bytes_max);
-        self.walk(segment, scanner, chunk, |_, entry| {
-            entry.into_batches().all(|batch| selection.offer(batch)) && selection.has_room()
+        let mut end = 0;
+        let scanner = segment.seek(chunk, |points| {
+            let (bytes, every_bytes) = (bytes_max.min(chunk), self.config.index_every_bytes);
+            end = points.end_of_read(offsets.start, bytes, every_bytes, segment.end());
+            points.by_offset(offsets.start)
         })?;
-        Ok(selection.finish())
+        let start = scanner.position();
+        let mut scanner = scanner.for_consumer(end);
+        let mut selection = Selection::new(offsets, bytes_max);
+        self.walk_while_room(Arc::clone(segment), &mut scanner, chunk, |_, entry| {
+            let is_open = entry.into_batches().all(|batch| selection.offer(batch));
+            selection.room().filter(|_| is_open)
+        })?;
+        // A smaller read looks up single records, so no next read follows.
+        if read_ahead == ReadAhead::On && bytes_max >= CHUNK_BYTES {
+            segment.read_ahead(start..end.max(scanner.position()), scanner.source());
+        }
+        Ok((selection.finish(), scanner.source()))
     }
 
     /// The time at which the leader appended the record at `offset`. Returns `None` if the offset

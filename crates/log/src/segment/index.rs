@@ -3,6 +3,7 @@
 
 use tidelog_types::{LogIndex, Offset, Timestamp};
 
+use super::Head;
 use crate::entry::Header;
 use crate::wire::Reader;
 
@@ -95,6 +96,21 @@ impl Index {
             return None;
         }
         self.last_where(|point| point.newest_before.is_none_or(|newest| newest < timestamp))
+    }
+
+    /// The byte position at which about `bytes_max` bytes of whole entries from `offset` on end. It is
+    /// `every_bytes` after an indexed entry, because the entries up to the next one all start there.
+    pub(crate) fn end_of_read(
+        &self,
+        offset: Offset,
+        bytes_max: usize,
+        every_bytes: u64,
+        segment_end: u64,
+    ) -> u64 {
+        let start = self.by_offset(offset).map_or(Head::BYTES as u64, |point| point.position);
+        let limit = start + bytes_max as u64;
+        let last = self.last_where(|point| point.position <= limit).filter(|_| limit < segment_end);
+        last.map_or(limit, |point| point.position + every_bytes)
     }
 
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<Point> {

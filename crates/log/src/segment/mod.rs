@@ -63,6 +63,8 @@ pub(crate) struct Segment {
     recycled: AtomicBool,
     /// The byte position below which the kernel was advised to drop this file from the page cache.
     uncached_end: AtomicU64,
+    /// The byte position up to which the latest consumer's next reads were started early.
+    read_ahead_end: AtomicU64,
     /// For each truncation so far, the byte position at which the file was cut. A reader uses this
     /// to detect that the bytes that it read have since been replaced.
     truncations: Mutex<Vec<u64>>,
@@ -97,6 +99,7 @@ impl Segment {
             file_end: AtomicU64::new(end),
             recycled: AtomicBool::new(false),
             uncached_end: AtomicU64::new(0),
+            read_ahead_end: AtomicU64::new(0),
             truncations: Mutex::default(),
             dead: AtomicBool::new(false),
             damaged: AtomicBool::new(false),

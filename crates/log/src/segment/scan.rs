@@ -10,7 +10,7 @@ use tidelog_types::batch::{CRC_FROM, Info, SharedBatch};
 use tidelog_types::{LogIndex, Timestamp};
 
 use super::newest_in_batch;
-use crate::disk::{self, File};
+use crate::disk::{self, File, Source};
 use crate::entry::Kind;
 use crate::envelope::{self, ALIGN, ENVELOPE_BYTES_MIN, Envelope, Extent, Flaw};
 use crate::log_tail::LogTail;
@@ -83,6 +83,8 @@ pub(crate) struct Scanner {
     chunk_position: u64,
     truncations: usize,
     skips_bodies: bool,
+    /// Where the reads so far have found their bytes, if the caller wants to know.
+    source: Option<Source>,
 }
 
 impl Scanner {
@@ -107,14 +109,39 @@ impl Scanner {
             chunk_position,
             truncations: 0,
             skips_bodies: false,
+            source: None,
         }
     }
 
-    /// Sets the size of the scan's first disk read to `bytes`, and of later reads to the small
-    /// default. This suits callers that know how many bytes they need.
-    pub(crate) const fn at_once(mut self, bytes: usize) -> Self {
-        (self.next_bytes, self.chunk_bytes) = (bytes, super::CHUNK_BYTES);
+    /// Makes the scan's first read end at byte position `end`, and keeps later reads small. The scan
+    /// also notes its [`Scanner::source`].
+    pub(crate) const fn for_consumer(mut self, end: u64) -> Self {
+        self.next_bytes = end.saturating_sub(self.position) as usize;
+        self.chunk_bytes = super::CHUNK_BYTES;
+        self.source = Some(Source::Cache);
         self
+    }
+
+    /// Continues with `next`, which scans the following segment.
+    pub(crate) fn continue_with(&mut self, next: Self) {
+        *self = Self { source: self.source, ..next };
+    }
+
+    /// Where the scan has found its bytes.
+    pub(crate) fn source(&self) -> Source {
+        self.source.unwrap_or(Source::Disk)
+    }
+
+    /// Whether the next entry has a body of more than `bytes_max` bytes that is not read yet.
+    pub(crate) fn has_unread_above(&mut self, bytes_max: usize) -> bool {
+        if self.position >= self.end || bytes_max == usize::MAX {
+            return false;
+        }
+        // The size is not verified yet. If it is wrong, the read that starts here reports that.
+        self.extent().is_ok_and(|extent| {
+            let read_end = self.chunk_position + self.chunk.len() as u64;
+            extent.body_bytes > bytes_max && self.position + extent.padded() > read_end
+        })
     }
 
     /// Makes the scan read only the headers of the large entries that it skips or peeks at.
@@ -263,11 +290,21 @@ impl Scanner {
             return Ok(self.chunk.slice(skip..skip + bytes));
         }
         let left = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
-        let wanted = self.next_bytes.max(bytes).min(left);
+        // With the start of the next entry, its size is known without another read.
+        let wanted = (self.next_bytes.max(bytes) + ENVELOPE_BYTES_MIN).min(left);
         self.next_bytes = (self.next_bytes * 2).min(self.chunk_bytes);
-        self.chunk = read(&*self.file, self.position, wanted).map_err(ScanError::Io)?;
+        self.chunk = self.read(wanted).map_err(ScanError::Io)?;
         self.chunk_position = self.position;
         Ok(self.chunk.slice(..bytes.min(self.chunk.len())))
+    }
+
+    fn read(&mut self, bytes: usize) -> io::Result<Bytes> {
+        let Some(slowest) = &mut self.source else {
+            return read(&*self.file, self.position, bytes);
+        };
+        let (read, source) = disk::read_traced(&*self.file, bytes, self.position)?;
+        *slowest = source.max(*slowest);
+        Ok(read.into())
     }
 }
 

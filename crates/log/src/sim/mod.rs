@@ -77,6 +77,7 @@ struct Inner {
     epoch: u64,
     handles: usize,
     uncached_bytes: u64,
+    read_bytes: u64,
 }
 
 impl SimDisk {
@@ -158,6 +159,13 @@ impl SimDisk {
     #[must_use]
     pub fn uncached_bytes(&self) -> u64 {
         self.lock().uncached_bytes
+    }
+
+    /// The number of bytes that were read from files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_bytes(&self) -> u64 {
+        self.lock().read_bytes
     }
 
     /// Calls `inspect` with the contents that would survive a power loss now, without copying them.
@@ -417,6 +425,7 @@ impl File for SimFile {
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let read = buffer.len().min(bytes.len() - start);
         buffer[..read].copy_from_slice(&bytes[start..start + read]);
+        inner.read_bytes += read as u64;
         Ok(read)
     }
 

@@ -1,8 +1,8 @@
-//! Data that will not be read soon is dropped from the page cache.
+//! What the log keeps in the page cache, and how much it reads from there.
 
 use tidelog_log::Log;
 use tidelog_log::sim::SimDisk;
-use tidelog_types::Durability;
+use tidelog_types::{Durability, Offset};
 
 use crate::support::*;
 
@@ -40,4 +40,26 @@ fn deferred_writes_leave_the_page_cache_once_synced() {
     assert_eq!(disk.uncached_bytes(), 0);
     node.env.votes.tick();
     assert_eq!(disk.uncached_bytes(), 2 * MIB);
+}
+
+#[test]
+fn a_replay_reads_little_more_than_it_returns() {
+    for (batches_per_entry, value_bytes) in [(1, 300), (1, 260_000), (3, 200_000), (1, 900_000)] {
+        let disk = SimDisk::new();
+        let node = Node::start(&disk).segment_bytes(8 * MIB).cache_bytes(0);
+        let log = node.create();
+        for index in 0..(12_000_000 / (batches_per_entry * value_bytes)).min(8_000) {
+            let batches = vec![batch(1, value_bytes, 0); batches_per_entry];
+            let entry = records(1, index as u64, index as u64, &batches);
+            log.append(vec![entry], must_succeed()).unwrap();
+        }
+        let (before, mut next, mut returned) = (disk.read_bytes(), Offset::ZERO, 0);
+        while next < log.written_end() {
+            let read = log.read(next, log.written_end(), MIB as usize).unwrap();
+            returned += read.batches.iter().map(|batch| batch.len()).sum::<usize>();
+            next = read.next;
+        }
+        let ratio = (disk.read_bytes() - before) as f64 / log.bytes() as f64;
+        assert!(returned > 2_000_000 && ratio < 1.05, "{ratio} for values of {value_bytes} bytes");
+    }
 }

@@ -109,23 +109,26 @@ impl Partition {
         }
         let (log, began) = (Arc::clone(&self.replica.log), Instant::now());
         let bytes_max = self.reads.as_ref().map_or(bytes_max, |it| it.bytes_max().min(bytes_max));
-        let bytes_max = bytes_max.min(self.background.read_bytes_max());
+        let reader = pause.as_deref().copied().unwrap_or_default();
+        let bytes_max = bytes_max.min(self.background.read_bytes_max(reader));
+        let is_throttled = self.background.throttles_reads() || self.reads.is_some();
+        let read_ahead = if is_throttled { log::ReadAhead::Off } else { log::ReadAhead::On };
         let timed = move || {
             let at_work = Instant::now();
-            (log.read_shared(from, readable, bytes_max), at_work.elapsed())
+            (log.read_traced(from, readable, bytes_max, read_ahead), at_work.elapsed())
         };
         let (read, took) = executor::read(&*self.executor, timed).await.map_err(storage)?;
         if read.is_err() && self.is_remote(from) {
             // The segment was evicted during the read.
             return Ok(self.read_remote(from, bytes_max).await?.batches);
         }
-        let batches = read.map_err(|err| self.read_error(from, &err))?;
+        let (batches, source) = read.map_err(|err| self.read_error(from, &err))?;
         if let Some(reads) = &self.reads {
             reads.count(batches.iter().map(SharedBatch::size).sum(), began);
         }
         if let Some(pause) = pause {
             let next = batches.last().map_or(from, SharedBatch::next_offset);
-            self.background.charge(pause, FileRead { began, took, from, next, readable });
+            self.background.charge(pause, FileRead { began, took, source, from, next, readable });
         }
         Ok(batches)
     }

@@ -4,11 +4,12 @@
 //! A *foreground* write is a small append, whose producer cares about latency. For a second after
 //! one, the node slows down two kinds of *background* work: consumers that read old data from disk,
 //! and other partitions that replicate large volumes. Without foreground writes, nothing is
-//! throttled.
+//! throttled. Reads from the page cache never are.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tidelog_log::disk::Source;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId};
 use tokio::time::Instant;
@@ -107,35 +108,43 @@ impl BackgroundThrottle {
                 >= self.limits.write_bytes as f64 * round_trip().div_duration_f64(LOCAL_ROUND_TRIP)
     }
 
-    /// The maximum size of a consumer's next disk read. It is unlimited unless reads are being
-    /// throttled.
-    pub(crate) fn read_bytes_max(&self) -> usize {
-        if self.read_throttle().is_some() { READ_BYTES_MAX } else { usize::MAX }
+    /// Whether consumers' disk reads are being throttled.
+    pub(crate) fn throttles_reads(&self) -> bool {
+        self.read_throttle().is_some()
+    }
+
+    /// The maximum size of a consumer's next read from a file. It is unlimited unless reads are being
+    /// throttled, and the read may need the disk.
+    pub(crate) fn read_bytes_max(&self, reader: ReadPause) -> usize {
+        if self.throttles_reads() && !reader.hit_page_cache { READ_BYTES_MAX } else { usize::MAX }
     }
 
     /// Sets the pause that `reader` must observe before its next disk read, based on how long
     /// `read` took. Charging for a read afterwards has three benefits. The read's cost is known, a
     /// waiting reader holds no resources, and a reader that gives up while waiting has used none.
     pub(crate) fn charge(&self, reader: &mut ReadPause, read: FileRead) {
-        let FileRead { began, took, from, next, readable } = read;
+        let FileRead { began, took, source, from, next, readable } = read;
+        reader.hit_page_cache = source == Source::Cache;
         // Don't throttle a reader that has caught up with the end of the partition.
-        let Some(throttle) = self.read_throttle().filter(|_| next < readable) else {
-            reader.0 = None;
+        let is_charged = source == Source::Disk && next < readable;
+        let Some(throttle) = self.read_throttle().filter(|_| is_charged) else {
+            reader.pause = None;
             return;
         };
         let half = (next.0 - from.0).div_ceil(2);
         let earliest = readable.0.saturating_sub(FREED_READS_MAX * half);
-        let since = reader.0.map_or(readable.0, |last| last.grown_to.0.clamp(earliest, readable.0));
+        let since =
+            reader.pause.map_or(readable.0, |last| last.grown_to.0.clamp(earliest, readable.0));
         // A reader may start before its pause ends if the partition has grown enough. Such a read
         // only keeps up with the producers, so don't count it against the disk time that all
         // consumers share.
-        let running = reader.0.map(|last| last.until).filter(|until| *until > began);
+        let running = reader.pause.map(|last| last.until).filter(|until| *until > began);
         let until = running.unwrap_or_else(|| {
             let tokens = took.as_secs_f64() * f64::from(100 - self.limits.read_percent.max(1));
             let now = Instant::now();
             throttle.charge(tokens, now, Some(now + PAUSE_MAX))
         });
-        reader.0 = Some(Pause { until, grown_to: Offset(since + half) });
+        reader.pause = Some(Pause { until, grown_to: Offset(since + half) });
     }
 
     fn expects_foreground(&self, to: impl Fn(RaftGroupId) -> bool) -> bool {
@@ -150,13 +159,14 @@ impl BackgroundThrottle {
     }
 }
 
-/// A completed disk read, which determines the pause before the next one.
+/// A completed read from a file, which determines the pause before the next one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileRead {
     /// When the read was requested.
     pub(crate) began: Instant,
     /// How long an executor thread spent performing the read.
     pub(crate) took: Duration,
+    pub(crate) source: Source,
     /// The first offset that the read returned. The read covered `from..next`.
     pub(crate) from: Offset,
     pub(crate) next: Offset,
@@ -167,7 +177,11 @@ pub(crate) struct FileRead {
 /// The pause that one reader of a partition must observe before its next disk read. The default is
 /// no pause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ReadPause(Option<Pause>);
+pub struct ReadPause {
+    pause: Option<Pause>,
+    /// Whether the reader's last read from a file did without the disk.
+    hit_page_cache: bool,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pause {
@@ -182,7 +196,7 @@ impl ReadPause {
     /// Returns when the pause ends, or `None` if it is over. `readable` is the partition's current
     /// end offset, since a pause ends early when the partition grows.
     pub(crate) fn until(self, readable: Offset) -> Option<Instant> {
-        let Pause { until, grown_to } = self.0?;
+        let Pause { until, grown_to } = self.pause?;
         (readable < grown_to && Instant::now() < until).then_some(until)
     }
 }
@@ -210,7 +224,8 @@ mod tests {
     /// A read of 100 records, far from the end of the log.
     fn read(took_ms: u32) -> FileRead {
         let (began, took) = (Instant::now(), took_ms * MS);
-        FileRead { began, took, from: Offset(0), next: Offset(100), readable: END }
+        let source = Source::Disk;
+        FileRead { began, took, source, from: Offset(0), next: Offset(100), readable: END }
     }
 
     /// How long a new reader waits after `read`.
@@ -238,7 +253,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reads_are_throttled_only_after_a_foreground_write() {
         let background = BackgroundThrottle::new(BackgroundLimits::default());
-        let next = |took_ms| (pause_ms(&background, read(took_ms)), background.read_bytes_max());
+        let next = |took_ms| {
+            (pause_ms(&background, read(took_ms)), background.read_bytes_max(ReadPause::default()))
+        };
         background.record_write(group(9), 0);
         background.record_write(group(9), FOREGROUND_BYTES);
         assert_eq!(next(2), (None, usize::MAX));
@@ -247,6 +264,18 @@ mod tests {
         assert_eq!(next(3), (Some(45), READ_BYTES_MAX), "all readers share the time");
         advance(EXPECTED_FOR).await;
         assert_eq!(next(2), (None, usize::MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_from_the_page_cache_is_free_and_lifts_the_size_limit() {
+        let (background, mut reader) = (with_foreground_writes(), ReadPause::default());
+        let mut after = |source| {
+            background.charge(&mut reader, FileRead { source, ..read(2) });
+            (reader.until(END).is_some(), background.read_bytes_max(reader))
+        };
+        assert_eq!(after(Source::Cache), (false, usize::MAX));
+        assert_eq!(after(Source::Disk), (true, READ_BYTES_MAX));
+        assert_eq!(pause_ms(&background, read(1)), Some(27), "only the disk read was charged");
     }
 
     #[tokio::test(start_paused = true)]
@@ -313,7 +342,7 @@ mod tests {
             BackgroundThrottle::new(BackgroundLimits { read_percent: 100, write_bytes: 0 });
         background.record_write(group(9), 100);
         assert_eq!(
-            (pause_ms(&background, read(2)), background.read_bytes_max()),
+            (pause_ms(&background, read(2)), background.read_bytes_max(ReadPause::default())),
             (None, usize::MAX)
         );
         assert!(

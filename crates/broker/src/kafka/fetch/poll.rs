@@ -17,6 +17,10 @@ use super::slot::{PartitionKey, Slot};
 use crate::kafka::Context;
 use crate::kafka::topic::{Topic, isolation};
 
+/// The least room for which a partition is read again. The log is read in whole entries, which can have
+/// about this size, and the rest of one that does not fit would be read twice.
+const SECOND_READ_BYTES_MIN: usize = 1 << 20;
+
 /// The state of a fetch request while it collects batches and waits for more.
 pub(super) struct Poll {
     /// The partitions, in the order of reading.
@@ -133,7 +137,7 @@ impl Poll {
                 if Some(self.bytes_max.saturating_sub(self.bytes)) < largest && reader.is_behind() {
                     self.bytes_max = 0;
                 }
-                if Some(slot.bytes_left) < largest {
+                if slot.bytes_left < bytes.max(SECOND_READ_BYTES_MIN) {
                     break;
                 }
             }

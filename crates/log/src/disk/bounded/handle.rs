@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use tidelog_types::sync::MutexExt;
 
 use super::table::{HandleId, Table};
-use crate::disk::{Disk, File, Open};
+use crate::disk::{Disk, File, Open, Source};
 
 /// How many open files are examined when one must be closed to free a descriptor. The search looks
 /// for a file that is synced and was not used recently. If it finds none, it closes any file that
@@ -210,6 +210,16 @@ impl File for BoundedFile {
 
     fn read_new(&self, bytes: usize, position: u64) -> io::Result<Vec<u8>> {
         self.handle.file(&self.pool)?.read_new(bytes, position)
+    }
+
+    fn read_traced(&self, bytes: usize, position: u64) -> io::Result<(Vec<u8>, Source)> {
+        self.handle.file(&self.pool)?.read_traced(bytes, position)
+    }
+
+    fn read_ahead(&self, range: Range<u64>) {
+        if let Ok(file) = self.handle.file(&self.pool) {
+            file.read_ahead(range);
+        }
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
