@@ -119,3 +119,30 @@ async fn a_trim_overtakes_the_batches_that_are_held_back() {
     timeout(TIMEOUT, try_join_all(held)).await.unwrap().unwrap();
     assert_eq!(hot.watermarks().progress.log_start, Offset(1));
 }
+
+/// The partitions of a topic reach `segment.ms` together, and each roll takes several fsyncs.
+#[tokio::test]
+async fn rolls_by_age_are_spread_over_time() {
+    const PARTITIONS: u32 = 10;
+    let cluster = Cluster::simulated(1, Timings::Patient).await;
+    let node = &cluster.running[&NODE].node;
+    let config = PartitionConfig { segment_age: Duration::ZERO, ..PartitionConfig::default() };
+    let mut partitions = Vec::new();
+    for number in 1..=PARTITIONS {
+        let group = RaftGroupId::new(cluster.group.topic, PartitionId(number));
+        let partition =
+            node.open_partition(group, &[NODE], config, Bootstrap::Leads).await.unwrap();
+        until("it leads", || partition.leadership().borrow().ready).await;
+        enqueue(&partition, 0, &["first".to_owned()]).await.unwrap();
+        partitions.push(partition);
+    }
+    let began = Instant::now();
+    node.clean_now().await;
+    assert!(began.elapsed() >= PARTITIONS * Duration::from_millis(50));
+    for partition in &partitions {
+        enqueue(partition, 1, &["second".to_owned()]).await.unwrap();
+        let dir = cluster.data(NODE).join(partition.group().to_string());
+        let files = cluster.worlds[&NODE].disk.list(&dir).unwrap();
+        assert_eq!(files.iter().filter(|name| name.ends_with(".log")).count(), 2);
+    }
+}

@@ -286,18 +286,20 @@ fn closed(log: &Log) -> Vec<Closed> {
     closed.collect()
 }
 
-/// Rolls the active segment if it is older than the topic's configuration allows.
-pub(super) async fn roll(shared: &Shared, partition: &Partition, now: Timestamp) {
+/// Rolls the active segment if it is older than the topic's configuration allows. Returns whether it
+/// might be that old.
+pub(super) async fn roll(shared: &Shared, partition: &Partition, now: Timestamp) -> bool {
     let config = partition.config();
     let lag_max = config.compaction.and_then(|policy| policy.lag_max);
     let age = lag_max.map_or(config.segment_age, |lag| lag.min(config.segment_age));
     let log = Arc::clone(&partition.replica.log);
     if !log.may_roll_after(age, now) {
-        return;
+        return false;
     }
     let roll = move || log.roll_after(age, now);
     let rolled = shared.blocking(roll).await;
     if let Err(err) = rolled.and_then(|rolled| rolled.map_err(io::Error::other)) {
         debug!(group = %partition.group(), %err, "cannot roll the active segment");
     }
+    true
 }

@@ -13,6 +13,10 @@ use super::{Kind, Shared, compaction, recycling};
 /// spend on one Raft group.
 const CLEAN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The longest pause between the rolls of two segments that have reached their age. A roll takes about
+/// 7 fsyncs, and the partitions of a topic reach that age together.
+const ROLL_PAUSE_MAX: Duration = Duration::from_millis(50);
+
 /// How often each log's commit index and last synced index are written to `votes.log`. Between
 /// these writes, they are updated only in memory.
 const VOTES_EVERY: Duration = Duration::from_secs(1);
@@ -40,17 +44,26 @@ pub(super) async fn clean_once(shared: &Shared) {
     let hosted: Vec<_> = shared.groups().values().cloned().collect();
     let newest = shared.latest_configs();
     shared.watch_clock();
-    for group in hosted {
+    for group in &hosted {
         if let Kind::Partition(partition) = &group.kind
             && !shared.clocks.is_suspect()
         {
             // Use a timeout, so that a partition without a quorum doesn't block the others.
             let now = shared.env.clock.now();
             drop(timeout(CLEAN_TIMEOUT, partition.retain(&newest, now)).await);
-            compaction::roll(shared, partition, now).await;
         }
         drop(timeout(CLEAN_TIMEOUT, group.replica.clean()).await);
         recycling::age(shared, group.log()).await;
+    }
+    // The pauses add at most one interval to a pass.
+    let pause = ROLL_PAUSE_MAX.min(shared.config.clean_every / hosted.len().max(1) as u32);
+    for group in &hosted {
+        if let Kind::Partition(partition) = &group.kind
+            && !shared.clocks.is_suspect()
+            && compaction::roll(shared, partition, shared.env.clock.now()).await
+        {
+            sleep(pause).await;
+        }
     }
 }
 
