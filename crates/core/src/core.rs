@@ -9,7 +9,7 @@ use tidelog_proto::v1::Error;
 use tidelog_raft::{Node, RaftServer};
 use tidelog_types::opaque::Opaque;
 use tidelog_types::{ErrorCode, Timestamp};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::activity::Activity;
@@ -31,6 +31,7 @@ use crate::limits::budget::Budget;
 use crate::limits::fair::Counts;
 use crate::mirror::MirrorRuntime;
 use crate::operations::stop_reservation::StopReservation;
+use crate::partition::DecompressionBudget;
 use crate::queues::QueueRuntime;
 use crate::schemas::ParsedSchemas;
 use crate::security::Security;
@@ -100,11 +101,7 @@ pub struct Core {
     pub(crate) received: Pool,
     /// The same budget for the calls that need no credentials.
     pub(crate) open_calls_received: Arc<Budget>,
-    /// Limits how many large decompressions run concurrently. Validating a large produced batch
-    /// takes a permit, and so does decoding compressed batches from the log.
-    pub(crate) decompression_slots: Arc<Semaphore>,
-    /// Limits concurrent validations of small compressed batches.
-    pub(crate) validation_slots: Arc<Semaphore>,
+    pub(crate) decompression: DecompressionBudget,
     pub(crate) phase: Opaque<watch::Sender<Phase>>,
     /// The identity in the data directory at startup, if it already belonged to a cluster.
     pub(crate) identity: Option<Identity>,
@@ -128,7 +125,7 @@ impl Core {
         let handshake = Arc::new(Handshake::new(&config, env.software.levels, identity.as_ref()));
         let (in_flight, fetched) = (config.limits.in_flight_bytes, config.limits.fetch_bytes);
         let received = config.limits.receive_bytes;
-        let validations_max = limits::validations_max(&config);
+        let decompression = DecompressionBudget::new(&config);
         let client_bytes = limits::client_bytes(&config) as usize;
         let fetched = Pool::new(Limit::FetchBytes, fetched.bytes());
         let limits = Arc::<LimitLog>::default();
@@ -171,8 +168,7 @@ impl Core {
             subscribed: Pool::new(Limit::SubscribeBytes, limits::SUBSCRIBE_BYTES_MAX),
             received: Pool::new(Limit::ReceiveBytes, received.bytes()),
             open_calls_received: Budget::new(limits::OPEN_CALLS_BYTES_MAX),
-            decompression_slots: Arc::new(Semaphore::new(limits::DECOMPRESSIONS_MAX)),
-            validation_slots: Arc::new(Semaphore::new(validations_max)),
+            decompression,
             phase: Opaque::new(watch::Sender::new(Phase::Waiting("the other brokers".into()))),
             identity,
             stop_requested: AtomicBool::new(false),

@@ -58,10 +58,11 @@ impl Environment {
         let entropy = Arc::new(|| getrandom::u64().expect("the operating system has randomness"));
         let syncs = Arc::new(Histogram::default());
         let boot = boot(entropy());
+        let executor = ThreadExecutor::new(config.storage.read_threads as usize)?;
         let node = tidelog_raft::Environment {
             disk: Arc::new(TimedDisk::new(system_disk(config)?, Arc::clone(&syncs))),
             flusher: Arc::new(ThreadFlusher::new(config.storage.flush_threads as usize)?),
-            executor: Arc::new(ThreadExecutor::new(config.storage.read_threads as usize)?),
+            executor: Arc::new(executor.with_compute_threads(compute_threads(config))?),
             clock: Arc::new(SystemClock),
             entropy,
             connector: Arc::new(TcpConnector),
@@ -96,6 +97,13 @@ impl Environment {
         let draw = || u128::from((self.node.entropy)());
         uuid::Builder::from_random_bytes((draw() << 64 | draw()).to_be_bytes()).into_uuid()
     }
+}
+
+/// One thread per core that the memory budget can keep busy. A large batch may occupy one for long, so
+/// there are at least two.
+fn compute_threads(config: &Config) -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    cores.clamp(2, limits::decompression_budget(config) / limits::SMALL_BATCH_BYTES_MAX)
 }
 
 /// The file in which Linux exposes a unique id for the current boot. See `random(4)`.

@@ -142,6 +142,8 @@ pub use deprecated::*;
 pub use environment::Environment;
 pub use environment::clock::{Clock, SystemClock};
 pub use environment::connector::{BoxedIo, Connector, Dial, Io, Lookup, TcpConnector};
+#[doc(hidden)]
+pub use environment::executor::compute;
 pub use environment::executor::{
     Executor, InlineExecutor, Job, ThreadExecutor, run as run_blocking,
 };

@@ -183,8 +183,10 @@ async fn read_records(
     let start = reader.next_offset();
     let count = batches.len();
     let (records_max, bytes_max) = (bounds.records, memory.bytes());
-    let work = move |batches| decode(batches, start, records_max, bytes_max);
-    let decoded = partition::decode(&session.core, batches, work).await?;
+    let work = move |batches, decompressed_bytes_max| {
+        decode(batches, decompressed_bytes_max, start, records_max, bytes_max)
+    };
+    let decoded = partition::decode_in_parallel(&session.core, batches, work).await?;
     let Decoded { records, bytes, next: unsent } = decoded.map_err(invalid_batch)?;
     reader.advance(unsent.unwrap_or(next), count, records.len() as u64, bytes);
     memory.resize(bytes);
@@ -217,13 +219,14 @@ struct Decoded {
 /// Fails if a batch is corrupt, or if the first record exceeds the maximum message size.
 fn decode(
     batches: Vec<SharedBatch>,
+    decompressed_bytes_max: usize,
     start: Offset,
     records_max: usize,
     bytes_max: usize,
 ) -> Result<Decoded, batch::BatchError> {
     let mut decoded = Decoded::default();
     for batch in batches {
-        for record in batch::records(&batch.into_bytes(), limits::DECOMPRESSED_BYTES_MAX)? {
+        for record in batch::records(&batch.into_bytes(), decompressed_bytes_max)? {
             let record = record?;
             if record.offset < start {
                 continue;

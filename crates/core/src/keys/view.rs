@@ -16,7 +16,7 @@ use crate::index::{self, IndexKey, KeyRow, Removed, Rows};
 use crate::partition::headers::header;
 use crate::partition::{self, batch_at};
 use crate::partition::{complete_from, invalid_batch, record_to_proto, wait_until_readable};
-use crate::{Core, Error, limits};
+use crate::{Core, Error};
 
 /// A replica, and how far it had applied the log when a read began.
 pub(super) struct View<'a> {
@@ -116,8 +116,8 @@ impl<'a> View<'a> {
             if let Some(batch) = batch {
                 let number = self.group().partition.0;
                 let wanted = wanted.to_vec();
-                let work = move |batches| decode(batches, number, &wanted);
-                let found = partition::decode(self.core, vec![batch], work).await?;
+                let work = move |batches, bytes_max| decode(batches, bytes_max, number, &wanted);
+                let found = partition::decode_in_parallel(self.core, vec![batch], work).await?;
                 records.extend(found.map_err(invalid_batch)?);
             }
             rest = later;
@@ -128,12 +128,13 @@ impl<'a> View<'a> {
 
 fn decode(
     mut batches: Vec<SharedBatch>,
+    decompressed_bytes_max: usize,
     partition: u32,
     wanted: &[Offset],
 ) -> Result<Vec<(Offset, KeyRecord)>, BatchError> {
     let mut found = Vec::with_capacity(wanted.len());
     let batch = batches.pop().expect("the caller passes one batch").into_bytes();
-    for record in batch::records(&batch, limits::DECOMPRESSED_BYTES_MAX)? {
+    for record in batch::records(&batch, decompressed_bytes_max)? {
         let record = record?;
         let offset = record.offset;
         match wanted.binary_search(&offset) {

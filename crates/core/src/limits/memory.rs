@@ -25,9 +25,8 @@ pub(super) const FETCH_COPIES: u64 = 2;
 /// it grows.
 const INFLATE_COPIES: usize = 2;
 
-/// The maximum number of small compressed batches that the broker validates concurrently. It is
-/// half of `storage.read_threads`, so that the other threads stay free for reads, but at least
-/// [`VALIDATIONS_MIN`].
+/// How many small batches the broker can decompress while it decompresses a large one. It is half of
+/// `storage.read_threads`, but at least [`VALIDATIONS_MIN`].
 #[must_use]
 pub fn validations_max(config: &Config) -> usize {
     (config.storage.read_threads as usize / 2).max(VALIDATIONS_MIN)
@@ -36,8 +35,12 @@ pub fn validations_max(config: &Config) -> usize {
 /// The maximum memory for decompressed batches, in bytes. The broker decompresses them to serve
 /// `FetchRecords` and to validate produced records.
 pub(super) fn decompressed_bytes(config: &Config) -> u64 {
-    let small = validations_max(config) * SMALL_BATCH_BYTES_MAX;
-    (INFLATE_COPIES * (DECOMPRESSIONS_MAX * DECOMPRESSED_BYTES_MAX + small)) as u64
+    (INFLATE_COPIES * decompression_budget(config)) as u64
+}
+
+/// The most bytes that the batches which are being decompressed may grow to, in total.
+pub(crate) fn decompression_budget(config: &Config) -> usize {
+    DECOMPRESSIONS_MAX * DECOMPRESSED_BYTES_MAX + validations_max(config) * SMALL_BATCH_BYTES_MAX
 }
 
 /// The default memory for clients grows with `limits.connections` up to this many. Further

@@ -24,7 +24,7 @@ pub use memory::{
     MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
     open_files_max, total_memory_bytes_max, validations_max,
 };
-pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes};
+pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes, decompression_budget};
 pub use reference::reference;
 
 pub use tidelog_types::batch::BATCH_BYTES_MAX;
@@ -148,16 +148,16 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// read it.
 pub const COMPACTED_DECOMPRESSED_BYTES_MAX: usize = tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 
-/// The largest decompressed size of a single batch that still counts as small. The broker validates
-/// several small batches concurrently, but larger ones only one at a time.
+/// The largest decompressed size of a single batch that still counts as small. The broker
+/// decompresses several small batches concurrently, but larger ones only one at a time.
 pub const SMALL_BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// The lower bound on how many small compressed batches may be validated concurrently. See
+/// The lower bound on how many small batches may be decompressed beside a large one. See
 /// [`validations_max`].
 pub const VALIDATIONS_MIN: usize = 2;
 
-/// How many large decompressions may run concurrently on a broker. Each read of compressed batches
-/// and each validation of a large produced batch counts as one. Others wait.
+/// How many large decompressions may run concurrently on a broker. Those of mirrors and of the
+/// record index count as large. Others wait.
 pub const DECOMPRESSIONS_MAX: usize = 1;
 
 /// The most batches of one produce stream that may wait for validation. At the limit, the broker

@@ -14,20 +14,21 @@ use tidelog_state::partition::{FirstSequence, RESTORE_REVISION};
 use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Invalid, Rules};
 use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, canary, queue};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::serving::serving_or_restoring;
-use super::{AppendError, Need, Serving, invalid_batch, serving};
+use super::{AppendError, Need, Serving, decompress, decompress_large, invalid_batch, serving};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::{BatchRules, Replica};
-use crate::request::task_failed;
 use crate::{Account, Core, Limit, Pool, Reservation, limits};
 
 /// The largest batch that an async worker decompresses itself, and its largest decompressed size.
 /// Handing such a batch to another thread would cost more than validating it.
-const INLINE_COMPRESSED_BYTES_MAX: usize = 8 << 10;
-const INLINE_DECOMPRESSED_BYTES_MAX: usize = 128 << 10;
+const INLINE_COMPRESSED_BYTES_MAX: usize = 64 << 10;
+const INLINE_DECOMPRESSED_BYTES_MAX: usize = 512 << 10;
+
+/// How many times lower those limits are for gzip, which takes longer than the other codecs.
+const GZIP_SLOWNESS: usize = 4;
 
 /// The most bytes of records that an async worker gives another codec. Compression is far slower.
 const INLINE_RECOMPRESSED_BYTES_MAX: usize = 4 << 10;
@@ -158,10 +159,11 @@ impl Reserved {
         let mut rules = self.rules;
         let is_compressed = self.codec != Codec::None;
         if is_compressed {
-            if self.batch.len() > INLINE_COMPRESSED_BYTES_MAX {
+            let slowness = if self.codec == Codec::Gzip { GZIP_SLOWNESS } else { 1 };
+            if self.batch.len() > INLINE_COMPRESSED_BYTES_MAX / slowness {
                 return None;
             }
-            rules.decompressed_bytes_max = INLINE_DECOMPRESSED_BYTES_MAX;
+            rules.decompressed_bytes_max = INLINE_DECOMPRESSED_BYTES_MAX / slowness;
         }
         if rules.other_codec(self.codec).is_some() {
             if self.batch.len() > INLINE_RECOMPRESSED_BYTES_MAX {
@@ -187,24 +189,23 @@ impl Reserved {
         })
     }
 
-    /// Validates a compressed batch, in up to two attempts. The first attempt allows only a small
-    /// decompressed size, which is enough for nearly all batches, so several can run concurrently.
-    /// A batch that exceeds that size is validated again with the full size limit. To bound memory,
-    /// only one such second attempt runs at a time.
+    /// Validates a batch that is compressed, or that the topic compresses.
     async fn validate_compressed(&self, core: &Core) -> Result<Batch, AppendError> {
-        let mut small = self.rules;
-        small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
-        let is_small =
-            self.codec != Codec::None || self.batch.len() <= small.decompressed_bytes_max;
-        let first = match is_small {
-            true => Some(self.validate_in(core, &core.validation_slots, small).await?),
-            false => None,
+        let (batch, rules) = (self.batch.clone(), self.rules);
+        let work = move |bytes_max: usize| {
+            let mut rules = rules;
+            rules.decompressed_bytes_max = bytes_max.min(rules.decompressed_bytes_max);
+            batch::validate_each(batch.clone(), &rules, limits::RECORD_ERRORS_MAX)
         };
-        let validated = match first {
-            None | Some(Err(Invalid { error: BatchError::TooLarge { .. }, .. })) => {
-                self.validate_in(core, &core.decompression_slots, self.rules).await?
-            }
-            Some(validated) => validated,
+        let is_too_large = |validated: &Result<_, _>| {
+            matches!(validated, Err(Invalid { error: BatchError::TooLarge { .. }, .. }))
+        };
+        let is_large =
+            self.codec == Codec::None && self.batch.len() > limits::SMALL_BATCH_BYTES_MAX;
+        let validated = if is_large {
+            decompress_large(core, move || work(limits::DECOMPRESSED_BYTES_MAX)).await?
+        } else {
+            decompress(core, work, is_too_large).await?
         };
         validated.map_err(|invalid| match invalid.error {
             // The compressed size was checked earlier, so it is the decompressed size that is too
@@ -218,23 +219,6 @@ impl Reserved {
             .into(),
             _ => invalid.into(),
         })
-    }
-
-    async fn validate_in(
-        &self,
-        core: &Core,
-        slots: &Arc<Semaphore>,
-        rules: Rules,
-    ) -> Result<Result<Batch, Invalid>, Error> {
-        let slot = Arc::clone(slots).acquire_owned().await;
-        let batch = self.batch.clone();
-        let validated = core.env.blocking(move || {
-            // This closure keeps running even if the caller is cancelled. Move the semaphore permit
-            // into it, so that the permit is held until validation ends.
-            let _slot = slot;
-            batch::validate_each(batch, &rules, limits::RECORD_ERRORS_MAX)
-        });
-        validated.await.map_err(task_failed)
     }
 }
 

@@ -1,37 +1,44 @@
 //! Turns batches into records, on a thread where that cannot delay Raft's heartbeats.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use tidelog_proto::v1::{FetchedRecord, Record, RecordHeader};
-use tidelog_types::batch::{self, SharedBatch};
+use tidelog_types::batch::{self, BatchError, SharedBatch};
 
-use crate::request::task_failed;
-use crate::{Core, Error};
+use super::decompression::{compute, decompress, decompress_large};
+use crate::{Core, Error, limits};
 
 /// The most bytes that an async worker decodes itself. Handing over less would cost more.
 const INLINE_BYTES_MAX: usize = 512 << 10;
 
-/// Runs `work` on `batches`. Compressed batches first wait for a decompression slot, which bounds
-/// the broker's memory.
+/// Runs `work` on `batches`. If some are compressed, it waits for the broker's other such calls, so
+/// this suits background work.
 pub(crate) async fn decode<T: Send + 'static>(
     core: &Core,
     batches: Vec<SharedBatch>,
     work: impl FnOnce(Vec<SharedBatch>) -> T + Send + 'static,
 ) -> Result<T, Error> {
-    let slot = if batches.iter().any(SharedBatch::is_compressed) {
-        Arc::clone(&core.decompression_slots).acquire_owned().await.ok()
+    if batches.iter().any(SharedBatch::is_compressed) {
+        decompress_large(core, move || work(batches)).await
     } else if batches.iter().map(SharedBatch::size).sum::<usize>() <= INLINE_BYTES_MAX {
-        return Ok(work(batches));
+        Ok(work(batches))
     } else {
-        None
-    };
-    let decoded = core.env.blocking(move || {
-        // The closure keeps running if the caller is cancelled, so it must hold the slot.
-        let _slot = slot;
-        work(batches)
-    });
-    decoded.await.map_err(task_failed)
+        compute(core, 0, move || work(batches)).await
+    }
+}
+
+/// Like [`decode`], but `work` also gets the most bytes that it may decompress a batch to. It runs
+/// again if it fails because of that limit.
+pub(crate) async fn decode_in_parallel<T: Send + 'static>(
+    core: &Core,
+    batches: Vec<SharedBatch>,
+    work: impl Fn(Vec<SharedBatch>, usize) -> Result<T, BatchError> + Send + 'static,
+) -> Result<Result<T, BatchError>, Error> {
+    if !batches.iter().any(SharedBatch::is_compressed) {
+        let work = move |batches| work(batches, limits::DECOMPRESSED_BYTES_MAX);
+        return decode(core, batches, work).await;
+    }
+    let work = move |bytes_max| work(batches.clone(), bytes_max);
+    decompress(core, work, |decoded| matches!(decoded, Err(BatchError::TooLarge { .. }))).await
 }
 
 /// The memory that a record takes in a response, including per-record and per-header overhead. This

@@ -28,6 +28,7 @@
 mod admission;
 mod append;
 mod decode;
+mod decompression;
 mod encode;
 mod errors;
 pub(crate) mod headers;
@@ -43,7 +44,8 @@ mod write;
 pub(crate) use self::admission::{Reserved, Writer, is_at_size_limit};
 pub use self::append::Ack;
 pub(crate) use self::append::{QueuedBatch, append, append_marker};
-pub(crate) use self::decode::{decode, record_bytes, record_to_proto};
+pub(crate) use self::decode::{decode, decode_in_parallel, record_bytes, record_to_proto};
+pub(crate) use self::decompression::{DecompressionBudget, decompress, decompress_large};
 pub(crate) use self::encode::{Sequence, encode, encode_for_queue, unsealed};
 pub(crate) use self::errors::{invalid_batch, propose_error, read_error, read_only};
 pub(crate) use self::locality::{read_replica, serves_as_follower};

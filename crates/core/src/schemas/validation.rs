@@ -14,8 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ParsedSchemas;
 use crate::cluster::Cluster;
-use crate::partition::{AppendError, RecordError, invalid_batch};
-use crate::request::task_failed;
+use crate::partition::{AppendError, RecordError, decompress, invalid_batch};
 use crate::{Core, Error, limits};
 
 /// Why a record did not pass.
@@ -47,21 +46,16 @@ pub(crate) async fn check(
     deadline: Instant,
 ) -> Result<(), AppendError> {
     let attempts = async {
-        // To bound memory, only one batch at a time may decompress to a large size.
-        let (mut slots, mut bytes_max, mut is_fresh) =
-            (&core.validation_slots, limits::SMALL_BATCH_BYTES_MAX, false);
+        let mut is_fresh = false;
         loop {
-            let slot = Arc::clone(slots).acquire_owned().await;
             let (tables, cache) =
                 (Arc::clone(cluster.machine().schemas()), Arc::clone(&core.schemas));
             let (name, batch) = (topic.clone(), batch.clone());
             let work =
-                move || (check_batch(&batch, bytes_max, &name, rules, &tables, &cache), slot).0;
-            match core.env.blocking(work).await.map_err(task_failed)? {
-                Err(BatchError::TooLarge { .. }) if bytes_max < limits::DECOMPRESSED_BYTES_MAX => {
-                    (slots, bytes_max) =
-                        (&core.decompression_slots, limits::DECOMPRESSED_BYTES_MAX);
-                }
+                move |bytes_max| check_batch(&batch, bytes_max, &name, rules, &tables, &cache);
+            let is_too_large =
+                |checked: &Result<_, _>| matches!(checked, Err(BatchError::TooLarge { .. }));
+            match decompress(core, work, is_too_large).await? {
                 // The producer may just have registered the schema through another broker.
                 Ok(refusals)
                     if refusals

@@ -18,6 +18,12 @@ pub trait Executor: Send + Sync + fmt::Debug + 'static {
     /// Runs `job` soon, in no particular order.
     fn run(&self, job: Job);
 
+    /// Like [`Executor::run`], for a job that only computes, and so need not wait behind disk reads.
+    #[doc(hidden)]
+    fn compute(&self, job: Job) {
+        self.run(job);
+    }
+
     /// The hooks of the simulator that this executor belongs to. They are not a field of
     /// `Environment`, because released programs construct that struct.
     #[doc(hidden)]
@@ -36,7 +42,19 @@ pub async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     // The work must run even if the caller has stopped waiting.
-    submit(executor, |done| drop(done.send(work()))).await
+    submit(|job| executor.run(job), |done| drop(done.send(work()))).await
+}
+
+/// Like [`run`], for work that only computes.
+///
+/// # Errors
+/// The work panicked, or the executor has stopped.
+#[doc(hidden)]
+pub async fn compute<T: Send + 'static>(
+    executor: &dyn Executor,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    submit(|job| executor.compute(job), |done| drop(done.send(work()))).await
 }
 
 /// Like [`run`], but skips `work` if the caller has already stopped waiting, so `work` must have no
@@ -52,16 +70,16 @@ pub(crate) async fn read<T: Send + 'static>(
             drop(done.send(work()));
         }
     };
-    submit(executor, job).await
+    submit(|job| executor.run(job), job).await
 }
 
-/// Runs `job` and waits for the result that it sends.
+/// Passes `job` to `start`, and waits for the result that it sends.
 async fn submit<T: Send + 'static>(
-    executor: &dyn Executor,
+    start: impl FnOnce(Job),
     job: impl FnOnce(oneshot::Sender<T>) + Send + 'static,
 ) -> io::Result<T> {
     let (done, result) = oneshot::channel();
-    executor.run(Box::new(move || job(done)));
+    start(Box::new(move || job(done)));
     result.await.map_err(|_| {
         io::Error::other("a background disk operation panicked, or its thread pool has stopped")
     })
@@ -71,6 +89,8 @@ async fn submit<T: Send + 'static>(
 #[derive(Debug)]
 pub struct ThreadExecutor {
     queue: mpsc::Sender<Job>,
+    /// The queue of the threads that compute, which may be the same.
+    compute_queue: mpsc::Sender<Job>,
 }
 
 impl ThreadExecutor {
@@ -79,28 +99,46 @@ impl ThreadExecutor {
     /// # Errors
     /// The operating system cannot create a thread.
     pub fn new(threads: usize) -> io::Result<Self> {
-        let (queue, jobs) = mpsc::channel::<Job>();
-        let jobs = Arc::new(Mutex::new(jobs));
-        for number in 0..threads {
-            let jobs = Arc::clone(&jobs);
-            std::thread::Builder::new().name(format!("cold-{number}")).spawn(move || {
-                loop {
-                    let job = jobs.locked().recv();
-                    let Ok(job) = job else { return };
-                    // Keep the thread alive after a panic. The job's caller gets an error.
-                    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
-                }
-            })?;
-        }
-        Ok(Self { queue })
+        let queue = start_threads("cold", threads)?;
+        Ok(Self { compute_queue: queue.clone(), queue })
+    }
+
+    /// Starts further threads, which take over the jobs that only compute.
+    ///
+    /// # Errors
+    /// The operating system cannot create a thread.
+    #[doc(hidden)]
+    pub fn with_compute_threads(self, threads: usize) -> io::Result<Self> {
+        Ok(Self { compute_queue: start_threads("compute", threads)?, ..self })
     }
 }
 
+fn start_threads(name: &str, threads: usize) -> io::Result<mpsc::Sender<Job>> {
+    let (queue, jobs) = mpsc::channel::<Job>();
+    let jobs = Arc::new(Mutex::new(jobs));
+    for number in 0..threads {
+        let jobs = Arc::clone(&jobs);
+        std::thread::Builder::new().name(format!("{name}-{number}")).spawn(move || {
+            loop {
+                let job = jobs.locked().recv();
+                let Ok(job) = job else { return };
+                // Keep the thread alive after a panic. The job's caller gets an error.
+                let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
+            }
+        })?;
+    }
+    Ok(queue)
+}
+
+// Sending cannot fail, because the worker threads keep the queue open while this executor exists.
+// Even if it failed, the job would be dropped and its caller would get an error.
 impl Executor for ThreadExecutor {
     fn run(&self, job: Job) {
-        // Sending cannot fail, because the worker threads keep the queue open while this executor
-        // exists. Even if it failed, the job would be dropped and its caller would get an error.
         let _ = self.queue.send(job);
+    }
+
+    fn compute(&self, job: Job) {
+        let _ = self.compute_queue.send(job);
     }
 }
 

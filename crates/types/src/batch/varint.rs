@@ -19,7 +19,19 @@ pub(super) fn put(out: &mut BytesMut, value: i64) {
 }
 
 /// Reads a varint at `at` and advances `at`. Returns `None` if it is truncated or too long.
+#[inline]
 pub(super) fn read(bytes: &[u8], at: &mut usize) -> Option<i64> {
+    // Nearly all lengths and deltas of a record take one or two bytes.
+    let (zigzagged, length) = match *bytes.get(*at..)? {
+        [low @ ..0x80, ..] => (u64::from(low), 1),
+        [low, high @ ..0x80, ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, 2),
+        _ => return read_long(bytes, at),
+    };
+    *at += length;
+    Some(unzigzag(zigzagged))
+}
+
+fn read_long(bytes: &[u8], at: &mut usize) -> Option<i64> {
     let mut zigzagged = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = *bytes.get(*at)?;
@@ -31,10 +43,14 @@ pub(super) fn read(bytes: &[u8], at: &mut usize) -> Option<i64> {
         }
         zigzagged |= bits << shift;
         if byte < 0x80 {
-            return Some((zigzagged >> 1) as i64 ^ -((zigzagged & 1) as i64));
+            return Some(unzigzag(zigzagged));
         }
     }
     None
+}
+
+const fn unzigzag(zigzagged: u64) -> i64 {
+    (zigzagged >> 1) as i64 ^ -((zigzagged & 1) as i64)
 }
 
 const fn zigzag(value: i64) -> u64 {

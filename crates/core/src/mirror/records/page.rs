@@ -1,7 +1,6 @@
 //! Turns one partition of a fetch response into the batches that a mirror appends.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use tidelog_kafka::messages::fetch::{AbortedTransaction, PartitionData};
@@ -12,7 +11,7 @@ use tidelog_types::batch::{
 
 use super::{Digest, digests};
 use crate::limits::DECOMPRESSED_BYTES_MAX;
-use crate::request::task_failed;
+use crate::partition::decompress_large;
 use crate::{Core, Error};
 
 /// The position of the magic byte, which is the same in all record formats.
@@ -58,12 +57,7 @@ impl Page {
         if let Some(throttle) = &core.mirrors.throttle {
             throttle.take(bytes, tokio::time::Instant::now());
         }
-        let slot = Arc::clone(&core.decompression_slots).acquire_owned().await;
-        let parsed = core.env.blocking(move || {
-            let _slot = slot;
-            Self::parse(data, from, origin)
-        });
-        parsed.await.map_err(task_failed)
+        decompress_large(core, move || Self::parse(data, from, origin)).await
     }
 
     /// The digests of the records below `end`.

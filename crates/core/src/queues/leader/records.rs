@@ -217,7 +217,9 @@ impl Records {
             placement: topic.and_then(|topic| key_placement(topic, group.partition)),
             bytes_max: CACHE_BYTES_MAX,
         };
-        partition::decode(&cx.core, batches, move |batches| decoder.decode(batches, range)).await
+        let work = move |batches, bytes_max| decoder.decode(batches, bytes_max, range.clone());
+        let decoded = partition::decode_in_parallel(&cx.core, batches, work).await?;
+        decoded.map_err(partition::invalid_batch)
     }
 }
 

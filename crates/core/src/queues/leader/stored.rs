@@ -68,21 +68,30 @@ struct Origin {
 
 impl Decoder {
     /// Returns the records in `range`, and the offset up to which they are complete. The rest of a
-    /// malformed batch counts as one record that cannot be delivered.
+    /// malformed batch counts as one record that cannot be delivered. Fails only if a batch needs more
+    /// than `decompressed_bytes_max`, and a higher limit exists.
     pub(super) fn decode(
         &self,
         batches: Vec<SharedBatch>,
+        decompressed_bytes_max: usize,
         range: Range<Offset>,
-    ) -> (Vec<Stored>, Offset) {
+    ) -> Result<(Vec<Stored>, Offset), batch::BatchError> {
         let (mut records, mut bytes) = (Vec::new(), 0);
         for batch in batches {
             let last = Offset(batch.next_offset().0 - 1);
             let (origin, batch) = Origin::of(batch, self.now);
-            let read = batch::records(&batch, limits::DECOMPRESSED_BYTES_MAX);
+            let read = match batch::records(&batch, decompressed_bytes_max) {
+                Err(err @ batch::BatchError::TooLarge { .. })
+                    if decompressed_bytes_max < limits::DECOMPRESSED_BYTES_MAX =>
+                {
+                    return Err(err);
+                }
+                read => read,
+            };
             let mut problem = read.as_ref().err().cloned();
             for record in read.into_iter().flatten() {
                 match record {
-                    Ok(record) if bytes > self.bytes_max => return (records, record.offset),
+                    Ok(record) if bytes > self.bytes_max => return Ok((records, record.offset)),
                     Ok(record) if record.offset < range.start => {}
                     Ok(record) => {
                         let stored = self.store(origin, record);
@@ -105,7 +114,7 @@ impl Decoder {
                 });
             }
         }
-        (records, range.end)
+        Ok((records, range.end))
     }
 
     fn store(&self, origin: Origin, record: batch::Record) -> Stored {

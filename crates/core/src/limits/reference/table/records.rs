@@ -106,13 +106,13 @@ pub(super) fn rows() -> Vec<Row> {
             "`MESSAGE_TOO_LARGE`",
         ),
         row(
-            "decompressed size of one batch that may be validated in parallel with others",
+            "decompressed size of one batch that may be decompressed in parallel with others",
             size(SMALL_BATCH_BYTES_MAX),
-            "larger batches are validated one at a time",
+            "larger batches are decompressed one at a time",
         ),
         keyed(
-            "number of small compressed batches validated in parallel (half of the read threads, at least 2)",
-            validations_max(&Config::default()).to_string(),
+            "number of such batches decompressed in parallel: one per core, up to 16 plus half of the read threads",
+            (decompression_budget(&Config::default()) / SMALL_BATCH_BYTES_MAX).to_string(),
             "storage.read_threads",
             "the others wait for their turn",
         ),
@@ -132,7 +132,7 @@ pub(super) fn rows() -> Vec<Row> {
             "`MESSAGE_TOO_LARGE`; the batch can still be read with `Fetch`",
         ),
         row(
-            "concurrent decompressions of stored batches and of large produced batches",
+            "concurrent decompressions of larger batches, and for mirrors and the record index",
             DECOMPRESSIONS_MAX.to_string(),
             "the others wait for their turn",
         ),
