@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import AcknowledgeType, KafkaError, Message, ShareConsumer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
-from harness.clusters import Cluster
+from harness.clusters import Cluster, Tidelog
 from harness.installed import Installed
 from harness.processes import TIMEOUT_S, Command, run, wait_until
 from harness.rdkafka import Rdkafka, result, to_record
@@ -93,6 +93,23 @@ def test_a_response_stays_within_fetch_max_bytes(rdkafka: Rdkafka, topic: str, g
     ) as consumer:
         messages = settle(consumer, len(records), AcknowledgeType.ACCEPT)
     assert [(len(it.value()), it.delivery_count()) for it in messages] == [(it, 1) for it in sizes]
+
+
+@pytest.mark.tidelog_only
+def test_acknowledgements_and_the_next_records_share_a_quorum_write(
+    cluster: Tidelog, rdkafka: Rdkafka, topic: str, group: str
+) -> None:
+    start_at_earliest(rdkafka, group)
+    rdkafka.produce(topic, numbered(200))
+    before, offsets = cluster.metric("tidelog_raft_proposals_total"), []
+    with share_consumer(rdkafka.bootstrap, group, topic, max_poll_records=1) as consumer:
+        deadline = time.monotonic() + TIMEOUT_S
+        while len(offsets) < 200 and time.monotonic() < deadline:
+            for message in consumer.poll(1):
+                consumer.acknowledge(message, AcknowledgeType.ACCEPT)
+                offsets.append(message.offset())
+    assert offsets == list(range(200))
+    assert cluster.metric("tidelog_raft_proposals_total") - before <= 300
 
 
 @pytest.mark.tidelog_only

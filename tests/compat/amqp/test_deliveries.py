@@ -22,6 +22,7 @@ from harness.amqp import (
     ready,
     send,
 )
+from harness.clusters import Tidelog
 from harness.processes import wait_until
 from harness.rdkafka import unique
 from pika.exceptions import NackError
@@ -303,3 +304,16 @@ def test_a_dead_letter_that_one_queue_refuses_is_not_repeated_in_the_others(
     channel.basic_ack(get(channel, full).tag)
     assert get(channel, full).body == b"dead"
     assert ready(channel, roomy) == 1
+
+
+@pytest.mark.tidelog_only
+def test_an_ack_and_the_next_delivery_share_a_quorum_write(
+    cluster: Tidelog, channel: Channel, queue: str
+) -> None:
+    send(channel, queue, *numbers(200))
+    channel.basic_qos(prefetch_count=1)
+    before = cluster.metric("tidelog_raft_proposals_total")
+    for body, (method, _, received) in zip(numbers(200), channel.consume(queue), strict=False):
+        assert received == body
+        channel.basic_ack(method.delivery_tag)
+    assert cluster.metric("tidelog_raft_proposals_total") - before <= 300

@@ -102,18 +102,33 @@ impl Queue {
     pub async fn settle_all(&self, actions: &[(Receipt, Action)]) -> Result<Vec<Outcome>, Error> {
         let mut outcomes = Vec::with_capacity(actions.len());
         for chunk in actions.chunks(RECORDS_PER_CALL_MAX) {
-            let settlements = chunk.iter().map(settlement).collect();
-            let request = v1::SettleRequest { queue: self.wire_name(), settlements };
-            let response = call!(self.calls, settle, request).await?;
-            if response.outcomes.len() != chunk.len() {
-                return Err(Error::protocol(
-                    ANY_BROKER,
-                    "there are fewer or more outcomes than settlements",
-                ));
-            }
-            outcomes.extend(response.outcomes.into_iter().map(outcome));
+            outcomes.extend(self.settle_and_receive(chunk, 0).await?.0);
         }
         Ok(outcomes)
+    }
+
+    /// Settles as many records as one call allows. The broker may lease up to `max` ready records
+    /// with the same write.
+    pub(super) async fn settle_and_receive(
+        &self,
+        actions: &[(Receipt, Action)],
+        max: usize,
+    ) -> Result<(Vec<Outcome>, Vec<Job>), Error> {
+        let request = v1::SettleRequest {
+            queue: self.wire_name(),
+            settlements: actions.iter().map(settlement).collect(),
+            max_records: u32::try_from(max).unwrap_or(u32::MAX),
+        };
+        let response = call!(self.calls, settle, request).await?;
+        if response.outcomes.len() != actions.len() {
+            let problem = "there are fewer or more outcomes than settlements";
+            return Err(Error::protocol(ANY_BROKER, problem));
+        }
+        let mut jobs = Vec::with_capacity(response.deliveries.len());
+        for delivery in response.deliveries {
+            jobs.push(job(&self.summary().await?.topic, delivery)?);
+        }
+        Ok((response.outcomes.into_iter().map(outcome).collect(), jobs))
     }
 }
 

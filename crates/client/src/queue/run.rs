@@ -32,6 +32,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const SETTLE_LINGER: Duration = Duration::from_millis(100);
 
 type Actions = Vec<(Receipt, Action)>;
+type Settled = (Vec<Outcome>, Vec<Job>);
 type Request<T> = Option<BoxFuture<'static, T>>;
 
 /// A worker with its settings.
@@ -43,6 +44,8 @@ pub(super) struct Run {
     leased: Arc<AtomicU64>,
     concurrency: usize,
     prefetch_max: usize,
+    /// Whether a Settle can return records, which saves the broker a write.
+    can_settle_receive: bool,
     state: State,
 }
 
@@ -63,7 +66,9 @@ struct State {
     /// Until when `results` wait for more.
     linger_until: Option<Instant>,
     receiving: Request<Result<Vec<Job>, Error>>,
-    settling: Request<(Actions, Result<Vec<Outcome>, Error>)>,
+    settling: Request<(Actions, Result<Settled, Error>)>,
+    /// Whether `settling` also asks for records, in place of `receiving`.
+    is_settle_receiving: bool,
     renewing: Request<()>,
     paused_until: Option<Instant>,
     is_stopping: bool,
@@ -81,14 +86,17 @@ impl Run {
     ) -> Self {
         let leased = Arc::<AtomicU64>::default();
         reporter.measure_lag(Arc::downgrade(&leased), |leased| leased.load(Ordering::Relaxed));
-        Self { queue, call, reporter, leased, concurrency, prefetch_max, state: State::default() }
+        let (can_settle_receive, state) = Default::default();
+        Self { queue, call, reporter, leased, concurrency, prefetch_max, can_settle_receive, state }
     }
 
     pub(super) async fn until(
         mut self,
         stop: impl Future<Output = ()>,
     ) -> Result<WorkerStats, Error> {
-        let lease = self.queue.summary().await?.settings.lease;
+        let summary = self.queue.summary().await?;
+        let lease = summary.settings.lease;
+        self.can_settle_receive = summary.partitions == 1;
         let period = (lease / 3).max(Duration::from_millis(1));
         let mut renewals = interval_at(Instant::now() + period, period);
         renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -136,15 +144,25 @@ impl Run {
     fn start_requests(&mut self) {
         let state = &mut self.state;
         state.linger_until.take_if(|time| *time <= Instant::now() || state.prefetch.len() == 0);
+        let is_free = state.receiving.is_none() && !state.is_settle_receiving && !state.is_stopping;
+        let room = if is_free { state.room(self.concurrency, self.prefetch_max) } else { 0 };
         if state.settling.is_none() && !state.results.is_empty() && state.linger_until.is_none() {
             let (queue, actions) = (self.queue.clone(), std::mem::take(&mut state.results));
+            let receives = self.can_settle_receive
+                && room > 0
+                && state.paused_until.is_none()
+                && actions.len() <= RECORDS_PER_CALL_MAX;
+            state.is_settle_receiving = receives;
             state.settling = Some(Box::pin(async move {
-                let result = queue.settle_all(&actions).await;
+                let result = if receives {
+                    queue.settle_and_receive(&actions, room).await
+                } else {
+                    queue.settle_all(&actions).await.map(|outcomes| (outcomes, Vec::new()))
+                };
                 (actions, result)
             }));
         }
-        let room = state.room(self.concurrency, self.prefetch_max);
-        if state.receiving.is_none() && !state.is_stopping && room > 0 {
+        if room > 0 && !state.is_settle_receiving {
             let (queue, paused_until) = (self.queue.clone(), state.paused_until.take());
             state.receiving = Some(Box::pin(async move {
                 let Some(time) = paused_until else {
@@ -163,11 +181,12 @@ impl Run {
         }
     }
 
-    fn settled(&mut self, actions: Actions, result: Result<Vec<Outcome>, Error>) {
-        let outcomes = match result {
-            Ok(outcomes) => {
+    fn settled(&mut self, actions: Actions, result: Result<Settled, Error>) {
+        self.state.is_settle_receiving = false;
+        let (outcomes, jobs) = match result {
+            Ok(settled) => {
                 self.reporter.resolve(EventKind::QueueUnavailable, None);
-                outcomes
+                settled
             }
             Err(error) if error.is_retriable() && !self.state.is_stopping => {
                 self.failed(error);
@@ -175,13 +194,14 @@ impl Run {
             }
             Err(error) => {
                 self.state.stop_with(error);
-                vec![Outcome::LeaseLost; actions.len()]
+                (vec![Outcome::LeaseLost; actions.len()], Vec::new())
             }
         };
         for ((receipt, action), outcome) in actions.into_iter().zip(outcomes) {
             self.state.held.remove(&receipt);
             self.count(receipt, action, outcome);
         }
+        self.received(Ok(jobs));
     }
 
     fn count(&mut self, receipt: Receipt, action: Action, outcome: Outcome) {

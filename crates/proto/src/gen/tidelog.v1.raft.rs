@@ -745,6 +745,10 @@ pub struct DispatchRequest {
     /// The partition.
     #[prost(uint32, tag = "2")]
     pub partition: u32,
+    /// A lease that follows the operation in the same round, so that both share one Raft entry. Its records
+    /// are in the response. An older broker ignores it.
+    #[prost(message, optional, tag = "14")]
+    pub then_lease: ::core::option::Option<LeaseOperation>,
     /// The operation.
     #[prost(
         oneof = "dispatch_request::Operation",

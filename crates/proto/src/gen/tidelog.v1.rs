@@ -10709,13 +10709,20 @@ pub struct SettleRequest {
     /// At most 1,000.
     #[prost(message, repeated, tag = "2")]
     pub settlements: ::prost::alloc::vec::Vec<Settlement>,
+    /// Also leases up to this many records that are ready, in the same write as the settlements. At most
+    /// 1,000. The broker does that only for a queue with one partition, so call Receive if none arrive.
+    #[prost(uint32, tag = "3")]
+    pub max_records: u32,
 }
 /// SettleResponse has one outcome per settlement, in request order.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SettleResponse {
     /// One per settlement.
     #[prost(enumeration = "SettleOutcome", repeated, tag = "1")]
     pub outcomes: ::prost::alloc::vec::Vec<i32>,
+    /// The records that were leased for `max_records`.
+    #[prost(message, repeated, tag = "2")]
+    pub deliveries: ::prost::alloc::vec::Vec<QueueDelivery>,
 }
 /// WorkRequest is a message from a worker.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -2,6 +2,7 @@
 
 pub(crate) mod amqp_client;
 mod redrive;
+mod shared_writes;
 pub(crate) mod sqs_client;
 mod sqs_fuzz;
 mod work_stream;

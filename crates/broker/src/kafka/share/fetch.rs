@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tidelog_core::auth::Operation;
 use tidelog_core::queues::share_groups::ShareGroup;
 use tidelog_core::queues::{Action, QueueHandle, ReceiveOptions};
@@ -48,13 +48,19 @@ pub(in crate::kafka) async fn share_fetch(
             }
         };
     let mut partitions: BTreeMap<PartitionKey, PartitionData> = BTreeMap::new();
-    for (key, result) in acknowledge(cx, &group, &mut session, &request.topics).await {
+    let acknowledged = acknowledge(cx, &group, &mut session, &request.topics).await;
+    update_partitions(&mut session, &request);
+    let fetched = async {
+        if epoch != CLOSE && request.max_records > 0 && !request.is_renew_ack {
+            fetch(cx, &group, &mut session, &request, &mut partitions).await;
+        }
+    };
+    // This broker usually leads the partition. Its dispatcher then finds the acknowledgements and the
+    // lease together, in this order, and commits them with one write.
+    let (results, ()) = join(acknowledged, fetched).await;
+    for (key, result) in results {
         let data = partitions.entry(key).or_default();
         (data.acknowledge_error_code, data.acknowledge_error_message) = fields(result);
-    }
-    update_partitions(&mut session, &request);
-    if epoch != CLOSE && request.max_records > 0 && !request.is_renew_ack {
-        fetch(cx, &group, &mut session, &request, &mut partitions).await;
     }
     cx.share_session.put(session, epoch).await;
     let responses = by_topic(
@@ -93,7 +99,7 @@ pub(in crate::kafka) async fn share_acknowledge(
             };
         }
     };
-    let results = acknowledge(cx, &group, &mut session, &request.topics).await;
+    let results = acknowledge(cx, &group, &mut session, &request.topics).await.await;
     cx.share_session.put(session, epoch).await;
     let responses = by_topic(results.into_iter().map(|(key, result)| {
         let (error_code, error_message) = fields(result);
@@ -127,13 +133,14 @@ fn open(
     Ok((group, cx.share_session.take(id, member.unwrap_or_default(), epoch)?))
 }
 
-/// Returns the result for each partition that has acknowledgements.
+/// Checks the acknowledgements, and returns a future that applies them. It has a result for each
+/// partition that has some.
 async fn acknowledge(
     cx: &Context,
     group: &ShareGroup,
     session: &mut ShareSession,
     topics: &[AcknowledgeTopic],
-) -> Vec<(PartitionKey, Result<(), Refusal>)> {
+) -> impl Future<Output = Vec<(PartitionKey, Result<(), Refusal>)>> + use<> {
     let mut calls = Vec::new();
     for topic in topics {
         for partition in topic.partitions.iter().filter(|it| !it.acknowledgement_batches.is_empty())
@@ -145,7 +152,7 @@ async fn acknowledge(
             calls.push(async move { (key, async { call?.await }.await) });
         }
     }
-    join_all(calls).await
+    join_all(calls)
 }
 
 fn update_partitions(session: &mut ShareSession, request: &ShareFetchRequest) {

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use super::handle::worker_of;
 use super::{Access, QueueHandle, Response};
 use crate::queues::relay::Target;
+use crate::queues::relay::holder::Carrier;
 use crate::queues::{Credit, Held, Holder, ReceiveOptions};
 use crate::{Error, GaugeGuard, Limit, Reservation, limits};
 
@@ -140,6 +141,7 @@ impl Running {
     }
 
     async fn deliver(&self) -> Error {
+        let mut carrier = None;
         loop {
             let mut options = ReceiveOptions {
                 records_max: RECORDS_PER_CALL_MAX,
@@ -156,13 +158,37 @@ impl Running {
                 core.limits.report(Limit::ClientBytes, None);
                 sleep(limits::RETRY_AFTER).await;
             }
-            match self.handle.receive_unlimited(options).await {
+            let received = match self.lease_with_acks(&mut carrier, options).await {
+                Some(deliveries) => Ok(deliveries),
+                None => self.handle.receive_unlimited(options).await,
+            };
+            match received {
                 Ok(deliveries) if deliveries.is_empty() => {}
-                Ok(deliveries) => self.send(Ok(self.hold(deliveries))).await,
+                Ok(deliveries) => {
+                    if carrier.is_none() && self.handle.can_lease_with_settlements() {
+                        carrier = Some(self.holder.carrier());
+                    }
+                    self.send(Ok(self.hold(deliveries))).await;
+                }
                 Err(error) if error.retriable => sleep(limits::RETRY_AFTER).await,
                 Err(error) => return error,
             }
         }
+    }
+
+    /// Leases ready records together with the waiting acks. If that yields none, the carrier ends, and
+    /// the caller waits for records.
+    async fn lease_with_acks(
+        &self,
+        slot: &mut Option<Carrier>,
+        options: ReceiveOptions,
+    ) -> Option<Vec<QueueDelivery>> {
+        let mut carrier = slot.take().filter(|_| self.handle.can_lease_with_settlements())?;
+        let acks = Some(carrier.take_acks()).filter(|acks| !acks.is_empty())?;
+        let (_, deliveries) = self.handle.settle_and_lease(&acks, options).await.ok()?;
+        carrier.confirm();
+        *slot = (!deliveries.is_empty()).then_some(carrier);
+        slot.is_some().then_some(deliveries)
     }
 
     /// The credit may have shrunk during the wait. Records beyond it go back to the queue.

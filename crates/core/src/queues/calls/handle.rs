@@ -20,7 +20,7 @@ use crate::clients::Consumer;
 use crate::config::AuthorizationMode;
 use crate::queues::headers::{UNVERIFIED, has_routing_keys};
 use crate::queues::relay::publisher::publish;
-use crate::queues::relay::receive::{outdated, receive};
+use crate::queues::relay::receive::{outdated, receive, settle_and_lease};
 use crate::queues::relay::{Target, incoming, settle};
 use crate::queues::{Action, Queue, ReceiveOptions, SettleOutcome, set_header};
 use crate::request::{at_most, invalid};
@@ -141,16 +141,49 @@ impl QueueHandle {
         &'a self,
         settlements: &'a [(Receipt, Action)],
     ) -> Response<'a, Vec<SettleOutcome>> {
-        Box::pin(async move {
-            self.authorize(Access::Work)?;
-            let _permit = self.queues.session.admit(Class::Group)?;
-            for (receipt, action) in settlements {
-                self.partition(receipt.partition)?;
-                check_action(action)?;
-            }
-            let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
-            settle::settle(&self.target, settlements, deadline).await.into_iter().collect()
-        })
+        Box::pin(async move { Ok(self.settle_and_receive(settlements, 0).await?.0) })
+    }
+
+    /// Like [`QueueHandle::settle`], and leases up to `records_max` ready records if one write can do
+    /// both.
+    pub(super) async fn settle_and_receive(
+        &self,
+        settlements: &[(Receipt, Action)],
+        records_max: usize,
+    ) -> Result<(Vec<SettleOutcome>, Vec<QueueDelivery>), Error> {
+        self.authorize(Access::Work)?;
+        let _permit = self.queues.session.admit(Class::Group)?;
+        for (receipt, action) in settlements {
+            self.partition(receipt.partition)?;
+            check_action(action)?;
+        }
+        if records_max > 0 && self.can_lease_with_settlements() {
+            let options = ReceiveOptions { records_max, ..ReceiveOptions::default() };
+            return self.settle_and_lease(settlements, options).await;
+        }
+        let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
+        let outcomes = settle::settle(&self.target, settlements, deadline).await;
+        Ok((outcomes.into_iter().collect::<Result<_, _>>()?, Vec::new()))
+    }
+
+    /// Whether a lease may share a write with settlements. With several partitions, the next lease
+    /// must be free to go to another one. Settlements must not wait for a quota.
+    pub(super) fn can_lease_with_settlements(&self) -> bool {
+        self.partitions() == 1 && self.queues.session.quota_delay(QuotaKey::FetchRate).is_zero()
+    }
+
+    /// Settles records of partition 0, and leases its ready records.
+    pub(super) async fn settle_and_lease(
+        &self,
+        settlements: &[(Receipt, Action)],
+        options: ReceiveOptions,
+    ) -> Result<(Vec<SettleOutcome>, Vec<QueueDelivery>), Error> {
+        self.authorize(Access::Work)?;
+        let session = &self.queues.session;
+        session.touch_consumer(worker_of(self.queue()));
+        let (outcomes, deliveries) = settle_and_lease(&self.target, settlements, options).await?;
+        session.charge(QuotaKey::FetchRate, deliveries.iter().map(Message::encoded_len).sum());
+        Ok((outcomes, deliveries))
     }
 
     /// Returns the progress in each partition. With `touch`, this counts as a use of a queue that

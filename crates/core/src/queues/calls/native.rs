@@ -184,10 +184,13 @@ pub(crate) async fn settle(
     session: &Session,
     request: v1::SettleRequest,
 ) -> Result<v1::SettleResponse, Error> {
+    let records_max = size(request.max_records, 0, RECORDS_PER_CALL_MAX, "max_records")?;
     let queue = open(session, request.queue, Access::Work).await?;
-    let outcomes = queue.settle(&settlements_of(&queue, request.settlements)?).await?;
+    let settlements = settlements_of(&queue, request.settlements)?;
+    let (outcomes, deliveries) = queue.settle_and_receive(&settlements, records_max).await?;
     Ok(v1::SettleResponse {
         outcomes: outcomes.into_iter().map(|it| outcome_to_proto(it).into()).collect(),
+        deliveries,
     })
 }
 

@@ -101,9 +101,19 @@ pub(crate) async fn execute(
     if is_count && (settings.length_max.is_some() || settings.has_lanes()) {
         wait_for_own_disk(&cx.partition).await;
     }
-    let (reply, response) = oneshot::channel();
-    cx.dispatcher().send(Job { queue, operation, reply }).await.map_err(|_| interrupted())?;
-    response.await.map_err(|_| interrupted())?
+    let dispatcher = cx.dispatcher();
+    let submit = |operation| async {
+        let (reply, response) = oneshot::channel();
+        dispatcher.send(Job { queue, operation, reply }).await.map_err(|_| interrupted())?;
+        Ok::<_, Error>(async { response.await.map_err(|_| interrupted()) })
+    };
+    let response = submit(operation).await?;
+    let Some(lease) = request.then_lease else { return response.await? };
+    // The dispatcher finds both jobs when it wakes, so one round serves them.
+    let leased = submit(Operation::Lease(lease)).await?;
+    let response = response.await??;
+    // A lease that was refused has no records, and the caller's next one reports why.
+    Ok(DispatchResponse { records: leased.await?.unwrap_or_default().records, ..response })
 }
 
 /// Waits until the leader can read the committed records. The followers can commit a record first,

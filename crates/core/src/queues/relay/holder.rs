@@ -1,6 +1,9 @@
 //! Holds records for a connected client: renews their leases, and batches their settlements.
 //!
 //! The leases are short. If this broker fails, they end soon and the records are delivered again.
+//!
+//! An ack frees credit, so a lease usually follows it. While a consumer is about to ask for records,
+//! the holder leaves the acks for that request to carry, and both share one quorum write.
 
 use std::collections::BTreeMap;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -8,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_proto::v1::Receipt;
-use tidelog_types::queue::LEASE_MAX;
+use tidelog_types::queue::{LEASE_MAX, RECORDS_PER_CALL_MAX};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -23,6 +26,9 @@ use crate::{Error, limits};
 /// The timeout of one round, so that an unavailable partition cannot delay the renewals in others
 /// until their leases end.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The longest that an ack waits for a consumer to carry it.
+const CARRY_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// The records of one queue that a client has not settled. Clones share them.
 #[derive(Clone, Debug)]
@@ -61,6 +67,11 @@ struct State {
     pending: Vec<Pending>,
     flushes: Vec<oneshot::Sender<()>>,
     is_settling: bool,
+    /// The number of [`Carrier`]s, and of the acks that they have taken.
+    carriers: usize,
+    carried: usize,
+    /// Whether `pending` has a settlement that must not wait for a carrier.
+    is_urgent: bool,
     is_closed: bool,
     /// Whether leases are renewed beyond [`LEASE_MAX`].
     is_unlimited: bool,
@@ -69,11 +80,19 @@ struct State {
 #[derive(Debug)]
 struct Pending {
     settlement: (Receipt, Action),
-    give_up_at: Instant,
+    since: Instant,
     reply: Option<Reply>,
     /// A record that goes back keeps its credit until it has, so that it is delivered again before
     /// the records behind it.
     _credit: Vec<CreditGuard>,
+}
+
+/// A consumer that will ask for records as soon as it has credit, and can carry acks along. If it is
+/// dropped with acks that are not confirmed, the holder sends them.
+#[derive(Debug)]
+pub(crate) struct Carrier {
+    holder: Holder,
+    acks: Vec<Pending>,
 }
 
 struct Round {
@@ -103,15 +122,54 @@ impl Holder {
         Held { holder: self.clone(), receipt, credit, on_drop: Action::Return, reply: None }
     }
 
+    pub(crate) fn carrier(&self) -> Carrier {
+        self.0.0.state.locked().carriers += 1;
+        Carrier { holder: self.clone(), acks: Vec::new() }
+    }
+
     /// Waits until all settlements so far are committed, or have failed permanently.
     pub fn flush(&self) -> impl Future<Output = ()> + Send + use<> {
         let ((done, flushed), mut state) = (oneshot::channel(), self.0.0.state.locked());
-        if (state.is_settling || !state.pending.is_empty()) && !state.is_closed {
+        let is_busy = state.is_settling || state.carried > 0 || !state.pending.is_empty();
+        if is_busy && !state.is_closed {
             state.flushes.push(done);
             self.0.0.changed.notify_one();
         }
         // The task signals by dropping the sender.
         async { drop(flushed.await) }
+    }
+}
+
+impl Carrier {
+    /// Takes the waiting acks. Call [`Carrier::confirm`] once they are committed.
+    pub(crate) fn take_acks(&mut self) -> Vec<(Receipt, Action)> {
+        let mut state = self.holder.0.0.state.locked();
+        let count = if state.is_urgent { 0 } else { state.pending.len().min(RECORDS_PER_CALL_MAX) };
+        self.acks.extend(state.pending.drain(..count));
+        state.carried += count;
+        self.acks.iter().map(|ack| ack.settlement.clone()).collect()
+    }
+
+    pub(crate) fn confirm(&mut self) {
+        let shared = &self.holder.0.0;
+        let mut state = shared.state.locked();
+        state.carried -= std::mem::take(&mut self.acks).len();
+        if !state.flushes.is_empty() {
+            shared.changed.notify_one();
+        }
+    }
+}
+
+impl Drop for Carrier {
+    fn drop(&mut self) {
+        let shared = &self.holder.0.0;
+        let mut state = shared.state.locked();
+        state.carriers -= 1;
+        state.carried -= self.acks.len();
+        state.pending.splice(..0, self.acks.drain(..));
+        if !state.pending.is_empty() {
+            shared.changed.notify_one();
+        }
     }
 }
 
@@ -151,12 +209,12 @@ impl Drop for Held {
     fn drop(&mut self) {
         let (shared, action) =
             (&self.holder.0.0, std::mem::replace(&mut self.on_drop, Action::Return));
-        let (give_up_at, _credit) =
-            (Instant::now() + limits::QUEUE_TIMEOUT, std::mem::take(&mut self.credit));
+        let _credit = std::mem::take(&mut self.credit);
         let mut state = shared.state.locked();
         state.held.remove(&key(&self.receipt));
+        state.is_urgent |= action != Action::Ack || self.reply.is_some();
         let (settlement, reply) = ((self.receipt, action), self.reply.take());
-        state.pending.push(Pending { settlement, give_up_at, reply, _credit });
+        state.pending.push(Pending { settlement, since: Instant::now(), reply, _credit });
         shared.changed.notify_one();
     }
 }
@@ -174,10 +232,15 @@ const fn key(receipt: &Receipt) -> (u32, i64, u64) {
 
 async fn run(queue: Target, shared: Arc<Shared>) {
     let mut renew_at = Instant::now() + limits::HELD_RENEWAL;
+    let mut carry_until = None;
     loop {
-        drop(timeout_at(renew_at, shared.changed.notified()).await);
+        let wake_at = carry_until.unwrap_or(renew_at).min(renew_at);
+        drop(timeout_at(wake_at, shared.changed.notified()).await);
         let renews = Instant::now() >= renew_at;
-        if renews {
+        carry_until = shared.state.locked().carry_until().filter(|_| !renews);
+        if carry_until.is_some() {
+            continue;
+        } else if renews {
             renew_at = Instant::now() + limits::HELD_RENEWAL;
         }
         let Round { pending, flushes, settlements } = shared.state.locked().begin_round(renews);
@@ -188,7 +251,7 @@ async fn run(queue: Target, shared: Arc<Shared>) {
             match result {
                 Err(error)
                     if error.retriable
-                        && Instant::now() < pending.give_up_at
+                        && pending.since.elapsed() < limits::QUEUE_TIMEOUT
                         && !queue.core.is_stopping() =>
                 {
                     retried.push(pending);
@@ -208,6 +271,7 @@ async fn run(queue: Target, shared: Arc<Shared>) {
         }
         state.is_settling = false;
         if !retried.is_empty() {
+            state.is_urgent = true;
             state.pending.splice(..0, retried);
             state.flushes.extend(flushes);
             shared.changed.notify_one();
@@ -218,9 +282,16 @@ async fn run(queue: Target, shared: Arc<Shared>) {
 }
 
 impl State {
+    /// Until when the pending settlements are left for a carrier, unless they are due now.
+    fn carry_until(&self) -> Option<Instant> {
+        let until = self.pending.first()?.since + CARRY_WAIT_MAX;
+        let may_wait = self.carriers > 0 && !self.is_urgent && self.flushes.is_empty();
+        (may_wait && Instant::now() < until).then_some(until)
+    }
+
     fn begin_round(&mut self, renews: bool) -> Round {
         let pending = std::mem::take(&mut self.pending);
-        self.is_settling = !pending.is_empty();
+        (self.is_settling, self.is_urgent) = (!pending.is_empty(), false);
         let mut settlements: Vec<_> = pending.iter().map(|it| it.settlement.clone()).collect();
         if renews {
             self.held.retain(|_, since| self.is_unlimited || since.elapsed() < LEASE_MAX);
@@ -229,6 +300,7 @@ impl State {
                 (Receipt { partition, offset, lease_id }, Action::Renew { lease_ms })
             }));
         }
-        Round { pending, flushes: std::mem::take(&mut self.flushes), settlements }
+        let flushes = if self.carried == 0 { std::mem::take(&mut self.flushes) } else { vec![] };
+        Round { pending, flushes, settlements }
     }
 }

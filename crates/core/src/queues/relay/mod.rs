@@ -17,7 +17,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_proto::v1::{DispatchRequest, DispatchResponse, InspectOperation, QueuePartition};
+use tidelog_proto::v1::{
+    DispatchRequest, DispatchResponse, InspectOperation, LeaseOperation, QueuePartition,
+};
 use tidelog_types::{BrokerId, ErrorCode, PartitionId, RaftGroupId};
 use tokio::time::{Instant, timeout};
 
@@ -64,6 +66,16 @@ impl Target {
         operation: Operation,
         deadline: Instant,
     ) -> Result<DispatchResponse, Error> {
+        self.call_then_lease(operation, None, deadline).await
+    }
+
+    /// Like [`Target::call_until`], with a lease that shares the operation's round and does not wait.
+    async fn call_then_lease(
+        &self,
+        operation: Operation,
+        then_lease: Option<LeaseOperation>,
+        deadline: Instant,
+    ) -> Result<DispatchResponse, Error> {
         let wait_ms = if let Operation::Lease(lease) = &operation { lease.wait_ms } else { 0 };
         let wait = Duration::from_millis(wait_ms.into());
         let wait_ends = Instant::now() + wait;
@@ -77,7 +89,8 @@ impl Target {
                 lease.wait_ms = (wait_ends - Instant::now()).as_millis() as u32;
             }
             let (queue, partition) = (self.queue.id.0, self.partition);
-            let request = DispatchRequest { queue, partition, operation: Some(operation) };
+            let request =
+                DispatchRequest { queue, partition, operation: Some(operation), then_lease };
             async move {
                 match attempt.remote {
                     Some(leader) => leader.send(&request).await,

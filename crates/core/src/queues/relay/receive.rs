@@ -12,7 +12,8 @@ use tidelog_state::metadata::Machine;
 use tidelog_types::Offset;
 use tokio::time::{Instant, sleep};
 
-use super::{ATTEMPT_TIMEOUT, Target, malformed};
+use super::{ATTEMPT_TIMEOUT, Target, malformed, settle};
+use crate::queues::{Action, SettleOutcome};
 use crate::{Error, limits};
 
 /// The most bytes of records in a response, apart from its first record.
@@ -124,11 +125,37 @@ async fn first_ready(
     outcome
 }
 
+/// Applies settlements of the target's partition, and leases its ready records with the same write.
+pub(crate) async fn settle_and_lease(
+    target: &Target,
+    settlements: &[(Receipt, Action)],
+    options: ReceiveOptions,
+) -> Result<(Vec<SettleOutcome>, Vec<QueueDelivery>), Error> {
+    let operation = settle::operation(target, settlements.iter());
+    let (options, deadline) = (
+        ReceiveOptions { wait: Duration::ZERO, ..options },
+        Instant::now() + limits::QUEUE_TIMEOUT,
+    );
+    let (results, deliveries) = lease_after(target, Some(operation), options, deadline).await?;
+    let outcomes = (0..settlements.len()).map(|index| settle::outcome_of(results.get(index)));
+    Ok((outcomes.collect::<Result<_, _>>()?, deliveries))
+}
+
 async fn lease(
     target: &Target,
     options: ReceiveOptions,
     deadline: Instant,
 ) -> Result<Vec<QueueDelivery>, Error> {
+    Ok(lease_after(target, None, options, deadline).await?.1)
+}
+
+/// Leases records. If an operation comes `first`, also returns its results.
+async fn lease_after(
+    target: &Target,
+    first: Option<Operation>,
+    options: ReceiveOptions,
+    deadline: Instant,
+) -> Result<(Vec<u64>, Vec<QueueDelivery>), Error> {
     let id = options.attempt.unwrap_or_else(|| (target.core.env.node.entropy)());
     let wanted = options.bytes_max.unwrap_or(usize::MAX).min(RESPONSE_BYTES_MAX);
     let room = target.core.fetched.share(&target.account, wanted, RESPONSE_BYTES_MIN);
@@ -144,7 +171,9 @@ async fn lease(
     // If this call is cancelled, return its records to the queue. Don't if the client has named its
     // attempt: it may hold the same lease from an earlier call, and be working on those records.
     let mut unclaimed = Unclaimed(options.attempt.is_none().then_some((target, id)));
-    let response = target.call_until(Operation::Lease(request), deadline).await?;
+    let (operation, then_lease) =
+        first.map_or((Operation::Lease(request), None), |first| (first, Some(request)));
+    let response = target.call_then_lease(operation, then_lease, deadline).await?;
     unclaimed.0 = None;
     let deliveries = response.records.into_iter().map(|leased| {
         let offset = Offset(leased.offset).to_wire();
@@ -157,7 +186,7 @@ async fn lease(
             enqueue_time_ms: leased.enqueue_time_ms,
         })
     });
-    deliveries.collect()
+    Ok((response.results, deliveries.collect::<Result<_, Error>>()?))
 }
 
 /// Returns a lease's records to their queue if the call is cancelled or fails, because the response

@@ -27,15 +27,11 @@ pub(crate) async fn settle(
     for (index, (receipt, _)) in settlements.iter().enumerate() {
         by_partition.entry(receipt.partition).or_default().push(index);
     }
-    let level = queue.cluster.machine().feature_level();
     let calls = by_partition.into_iter().map(|(partition, indexes)| async move {
         let (target, mut results) = (queue.with_partition(partition), Vec::new());
         for chunk in indexes.chunks(RECORDS_PER_CALL_MAX) {
-            let settlements =
-                chunk.iter().map(|index| to_peer(&settlements[*index], level)).collect();
-            let response = target
-                .call_until(Operation::Settle(SettleOperation { settlements }), deadline)
-                .await;
+            let operation = operation(&target, chunk.iter().map(|index| &settlements[*index]));
+            let response = target.call_until(operation, deadline).await;
             results.extend(chunk.iter().enumerate().map(|(position, index)| {
                 let outcome =
                     response.as_ref().map(|it| it.results.get(position)).map_err(Error::clone);
@@ -46,6 +42,16 @@ pub(crate) async fn settle(
     });
     let by_index: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
     by_index.into_values().collect()
+}
+
+/// The operation that applies the settlements of one partition.
+pub(super) fn operation<'a>(
+    target: &Target,
+    settlements: impl Iterator<Item = &'a (Receipt, Action)>,
+) -> Operation {
+    let level = target.cluster.machine().feature_level();
+    let settlements = settlements.map(|settlement| to_peer(settlement, level)).collect();
+    Operation::Settle(SettleOperation { settlements })
 }
 
 fn to_peer((receipt, action): &(Receipt, Action), level: FeatureLevel) -> PeerSettlement {
@@ -90,7 +96,7 @@ pub(crate) const fn outcome_to_proto(outcome: SettleOutcome) -> v1::SettleOutcom
     }
 }
 
-fn outcome_of(number: Option<&u64>) -> Result<SettleOutcome, Error> {
+pub(super) fn outcome_of(number: Option<&u64>) -> Result<SettleOutcome, Error> {
     let all = [SettleOutcome::Applied, SettleOutcome::Finished, SettleOutcome::LeaseLost];
     let found = all.into_iter().find(|it| number == Some(&(outcome_to_proto(*it) as u64)));
     found.ok_or_else(|| malformed("unknown outcome of a settlement"))
