@@ -69,6 +69,8 @@ else
     skip "gofmt and go vet: Go is not installed"
 fi
 
+files_of '\.c$' '^#!.*tcc' | xargs cc -Wall -Wextra -Werror -fsyntax-only
+
 unchecked=$(files_of '\.(mjs|tsx?)$' '^#!.*(deno|ts-node)')
 if [[ -n $unchecked ]]; then
     printf 'no linter is set up for these files; add one to .ci/lint.sh:\n%s\n' "$unchecked" >&2

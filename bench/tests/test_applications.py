@@ -11,6 +11,7 @@ from unittest import mock
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from tidebench import options, perf_test, ratios
+from tidebench.counters import Counters
 from tidebench.peers import NAMES, contenders
 from tidebench.peers.tidelog import TidelogKafkaCluster
 from tidebench.processes import Failed
@@ -54,11 +55,34 @@ class Loads(unittest.TestCase):
         self.assertEqual(config["security"]["authorization"], "enforce")
 
 
+class Counting(unittest.TestCase):
+    def test_bytes_count_per_replica_when_written_and_once_when_read(self):
+        before, after = Counters(100, 10, 0, 0), Counters(300, 60, 6144, 1536)
+        self.assertEqual(
+            after.since(before, WORKLOADS["rate-100"], 1),
+            {"idle_percent": 25, "written_per_byte": 2},
+        )
+        self.assertEqual(
+            after.since(before, WORKLOADS["fetch"], 1), {"idle_percent": 25, "read_per_byte": 1.5}
+        )
+
+
 class Queues(unittest.TestCase):
     def test_only_messages_that_were_confirmed_and_delivered_count(self):
         lines = ["starting consumer", REPORT.format(500, 100), REPORT.format(500, 300)]
         found = perf_test.summarize(list(perf_test.parse(lines)), cpu_s=0.4)
         self.assertEqual(found, {"records_per_s": 200, "cpu_us": 1000, "p50_ms": 2, "p99_ms": 9})
+
+    def test_a_worker_alone_counts_its_deliveries_while_the_backlog_lasts(self):
+        def report(received):
+            return "id: test, time 2.000 s, " + REPORT[REPORT.index("received") :].format(
+                0, received
+            )
+
+        found = perf_test.summarize(list(perf_test.parse([report(100), report(300)])), cpu_s=0.4)
+        self.assertEqual(found, {"records_per_s": 200, "cpu_us": 1000})
+        with self.assertRaises(Failed):
+            perf_test.summarize(list(perf_test.parse([report(100), report(0)])), cpu_s=1)
 
     def test_a_load_without_deliveries_fails(self):
         with self.assertRaises(Failed):

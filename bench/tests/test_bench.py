@@ -166,7 +166,8 @@ class TidelogKafka(unittest.TestCase):
     def test_it_has_the_figures_of_kafka(self):
         found = options.parse(["--only", "tidelog-kafka,kafka"])
         ours, theirs = contenders(found.only, found)
-        self.assertEqual((ours.name, ours.figures), ("tidelog-kafka", theirs.figures))
+        local = tuple(figure for figure in ours.figures if not figure.startswith("cloud-"))
+        self.assertEqual((ours.name, local), ("tidelog-kafka", theirs.figures))
 
     def test_ratios_refer_to_it_in_a_run_without_tidelog(self):
         self.assertEqual(reference(["tidelog-kafka", "kafka"]), "tidelog-kafka")

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from .workloads import QUEUE_RATES, WORKLOADS
+from .workloads import QUEUE_LOADS, WORKLOADS
 
 MORE_IS_BETTER = ("records/s", "MB/s", "commits/s", "messages/s")
 
@@ -33,8 +33,7 @@ TITLES = {
     "partitions": "Many partitions of three replicas",
     "disk": "What the disk can do",
     **{name: workload.title() for name, workload in WORKLOADS.items()},
-    **{name: f"One queue over AMQP, {f'{rate:,} messages/s' if rate else 'saturated'}"
-       for name, rate in QUEUE_RATES.items()},
+    **{name: load.title() for name, load in QUEUE_LOADS.items()},
 }
 
 FIGURES = tuple(TITLES)
@@ -69,10 +68,13 @@ for _name, _workload in WORKLOADS.items():
         Measure(_name, "cpu_us", "CPU of all brokers per record", "µs", 1),
         Measure(_name, "jit_percent", "JIT compilers' share of it", "%"),
         Measure(_name, "client_cpu_us", "CPU of the load per record", "µs", 1),
+        Measure(_name, "idle_percent", "idle time of the machine", "%"),
+        Measure(_name, "written_per_byte", "bytes written to disk per byte", "bytes", 2),
+        Measure(_name, "read_per_byte", "bytes read per byte fetched", "bytes", 2),
         Measure(_name, "rss_mib", "memory of a broker", "MiB"),
         Measure(_name, "elections", "elections", "count"),
     )
-for _name in QUEUE_RATES:
+for _name in QUEUE_LOADS:
     MEASURES += (
         Measure(_name, "records_per_s", "confirmed and delivered", "messages/s"),
         Measure(_name, "p50_ms", "p50", "ms", 1, True),
@@ -82,7 +84,7 @@ for _name in QUEUE_RATES:
 
 # Figures that are taken one after the other on the same cluster.
 GROUPS = (("disk",), ("produce", "consume", "latency"), ("failover",), ("partitions",),
-          *((name,) for name in (*WORKLOADS, *QUEUE_RATES)))
+          *((name,) for name in (*WORKLOADS, *QUEUE_LOADS)))
 
 
 def measures_of(figure):

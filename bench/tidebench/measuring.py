@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from . import jit
+from .counters import Counters
 from .options import Options
 from .peers.base import PARTITIONS, Cluster, check_verified
 from .peers.kafka_load import KafkaProtocolCluster
@@ -41,10 +42,12 @@ class Figures:
         """Runs a workload, and adds what it cost the brokers after the warm-up."""
         used = []
         compiled = []
+        counted = []
 
         def read_cpu() -> None:
             used.append(sum(cpu_seconds(pid) for pid in self.cluster.pids()))
             compiled.append(jit.compiler_seconds(self.cluster.pids()))
+            counted.append(Counters.now(self.cluster.pids(), self.cluster.data))
 
         found = warned(self.cluster.run_workload(workload, seconds, read_cpu))
         read_cpu()
@@ -53,6 +56,7 @@ class Figures:
         found["cpu_us"] = cpu_s * 1e6 / max(1, found["records"])
         found["jit_percent"] = 100 * jit_s / cpu_s if cpu_s else 0
         found["rss_mib"] = self.cluster.memory()
+        found |= counted[-1].since(counted[-2], workload, found["records"])
         return check_rate(found, workload.rate, seconds) if workload.rate else found
 
     def produce(self) -> Values:

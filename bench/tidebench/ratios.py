@@ -4,12 +4,12 @@ from typing import Any
 
 from .peers import reference
 from .plot import Bar, Panel, draw
-from .workloads import QUEUE_RATES, WORKLOADS
+from .workloads import QUEUE_LOADS, WORKLOADS
 
 Entry = dict[str, float]
 
 # The loads, each with its rate or None.
-RATES = {name: workload.rate for name, workload in WORKLOADS.items()} | QUEUE_RATES
+RATES = {name: load.rate for loads in (WORKLOADS, QUEUE_LOADS) for name, load in loads.items()}
 
 
 def chart(results: dict[str, Any]) -> str | None:

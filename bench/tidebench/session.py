@@ -7,7 +7,7 @@ import sys
 import time
 from functools import partial
 
-from . import machine
+from . import cloud, machine
 from .figures import GROUPS, MEASURES
 from .measuring import Figures, run_trial, workload_of, written_bytes_per_s
 from .peers import contenders, reference
@@ -16,12 +16,12 @@ from .processes import Failed
 from .report import write
 from .stats import summarize
 from .warmup import WarmUp, await_compiled
-from .workloads import QUEUE_RATES, WORKLOADS
+from .workloads import QUEUE_LOADS, WORKLOADS
 
 # A longer log says the same again and again.
 LOG_BYTES_MAX = 10 << 20
 # Figures that one stall of the machine would make something else.
-DELICATE = ("latency", "failover", "partitions", *WORKLOADS, *QUEUE_RATES)
+DELICATE = ("latency", "failover", "partitions", *WORKLOADS, *QUEUE_LOADS)
 # Figures that need a new cluster, because they restart brokers or read the memory of idle ones.
 FRESH = ("failover", "partitions")
 FAILURES = (Failed, Missing, OSError, subprocess.SubprocessError, KeyError, ValueError)
@@ -97,9 +97,12 @@ class Session:
                           lambda: contender.failover(place, self.options.rounds))
             elif figures == ["disk"]:
                 self.note(repetition, contender, "disk", lambda: contender.measure_disk(place))
-            elif figures[0] in QUEUE_RATES:
+            elif figures[0] in QUEUE_LOADS:
                 self.note(repetition, contender, figures[0],
                           lambda: contender.measure_queue(figures[0], place))
+            elif workload_of(figures[0], self.options).is_on_cloud:
+                with cloud.volumes(place, self.options.cache):
+                    self.on_cluster(repetition, contender, figures, place)
             elif contender.keeps_cluster and figures[0] not in FRESH:
                 self.on_kept_cluster(repetition, contender, figures)
             else:

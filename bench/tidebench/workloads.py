@@ -28,6 +28,10 @@ class Workload:
     backlog: int = 0
     # Whether clients log in with SCRAM, and all connections use TLS.
     is_secured: bool = False
+    # Tiny records per second that go to another topic while a backlog is read.
+    trickle: int = 0
+    # Whether each broker has a model of a cloud volume. A backlog is then read from there.
+    is_on_cloud: bool = False
 
     @property
     def mode(self) -> str:
@@ -41,12 +45,16 @@ class Workload:
     @property
     def needs_kafka_protocol(self) -> bool:
         """Whether only the load program for the Kafka protocol has this load."""
-        return bool(self.is_transactional or self.kafka_flags() or self.is_secured)
+        return bool(
+            self.is_transactional or self.kafka_flags() or self.is_secured or self.is_on_cloud
+        )
 
     def title(self) -> str:
         """Describes the load in a heading."""
         values = f"{self.compression} JSON" if self.compression else "values"
         values += f" of {self.record_bytes:,} bytes"
+        if self.trickle:
+            values += f", beside {self.trickle} tiny records/s"
         if self.mode == "replay":
             return f"Reading {self.backlog:,} records: {self.partitions:,} partitions, {values}"
         rate = f"{self.rate:,} records/s" if self.rate else "Saturated"
@@ -61,6 +69,7 @@ class Workload:
             f"to {readers} that commits each record": self.commits == "each",
             f"while a consumer catches up on {self.backlog:,} records": bool(self.backlog),
             "with TLS and SCRAM": self.is_secured,
+            "on cloud volumes": self.is_on_cloud,
         }
         return f"{rate}: {', '.join(text for text, applies in details.items() if applies)}"
 
@@ -74,6 +83,7 @@ class Workload:
         values = {
             "--compression": self.compression,
             "--backlog": self.backlog,
+            "--trickle": self.trickle,
             "--groups": self.groups if self.groups > 1 else None,
         }
         return [word for flag, value in values.items() if value for word in (flag, value)]
@@ -91,6 +101,10 @@ WORKLOADS = {
     "saturated-lz4": Workload(partitions=8, record_bytes=200, compression="lz4"),
     "saturated-zstd": Workload(partitions=8, record_bytes=200, compression="zstd"),
     "fetch": Workload(partitions=8, backlog=500_000),
+    "fetch-trickle": Workload(partitions=8, backlog=500_000, trickle=5),
+    "cloud-saturated": Workload(partitions=8, is_on_cloud=True),
+    "cloud-small": Workload(partitions=24, rate=20_000, is_on_cloud=True),
+    "cloud-replay": Workload(8, rate=500, commits="auto", backlog=500_000, is_on_cloud=True),
     "group": Workload(partitions=24, rate=5_000, commits="auto"),
     "group-commits": Workload(partitions=8, rate=200, commits="each"),
     "group-lz4": Workload(24, rate=20_000, commits="auto", record_bytes=200, compression="lz4"),
@@ -107,5 +121,30 @@ PLAIN_WORKLOADS = [name for name, load in WORKLOADS.items() if not load.needs_ka
 # The loads for systems that have no consumer groups either.
 PRODUCE_WORKLOADS = [name for name in PLAIN_WORKLOADS if not WORKLOADS[name].commits]
 
-# The loads of PerfTest on one queue, each with its messages per second. None is unlimited.
-QUEUE_RATES = {"queue": None, "queue-rate": 1_000}
+# The loads for a system that acks from the page cache, where a short run would not reach the volume.
+LOCAL_WORKLOADS = [name for name, load in WORKLOADS.items() if not load.is_on_cloud]
+
+
+@dataclass(frozen=True)
+class QueueLoad:
+    """PerfTest on one queue."""
+
+    # Messages per second, or None for as fast as possible.
+    rate: int | None = None
+    prefetch: int = 500
+    # If set, this many messages per second of the run are published first, and the consumer is alone.
+    backlog_per_s: int = 0
+
+    def title(self) -> str:
+        """Describes the load in a heading."""
+        if self.backlog_per_s:
+            return f"One queue over AMQP, a worker with a prefetch of {self.prefetch}"
+        return f"One queue over AMQP, {f'{self.rate:,} messages/s' if self.rate else 'saturated'}"
+
+
+QUEUE_LOADS = {
+    "queue": QueueLoad(),
+    "queue-rate": QueueLoad(rate=1_000),
+    "queue-prefetch-1": QueueLoad(prefetch=1, backlog_per_s=3_000),
+    "queue-prefetch-10": QueueLoad(prefetch=10, backlog_per_s=15_000),
+}

@@ -40,6 +40,11 @@ func writeBacklog(o Options) (*Backlog, error) {
 	if acked := tally.completed(); acked < o.backlog {
 		return nil, fmt.Errorf("only %d of the backlog's %d records were acked", acked, o.backlog)
 	}
+	if o.coldDir != "" {
+		if err := uncache(o.coldDir); err != nil {
+			return nil, err
+		}
+	}
 	ends, err := topic.listEnds()
 	return &Backlog{o, topic, ends}, err
 }
@@ -76,9 +81,14 @@ func replay(o Options) (Result, error) {
 		}
 		return throughput(records, o.size, time.Since(began)), nil
 	}
+	stopTrickle, err := startTrickle(o)
+	if err != nil {
+		return nil, err
+	}
 	if _, err := readFor(o.warm); err != nil {
 		return nil, err
 	}
 	emit(Result{"event": "start"})
-	return readFor(o.duration)
+	result, err := readFor(o.duration)
+	return result, errors.Join(err, stopTrickle())
 }

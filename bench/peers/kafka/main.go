@@ -41,6 +41,10 @@ type Options struct {
 	groups     int
 	// The number of records that are written before the load starts.
 	backlog int
+	// If set, the backlog is first dropped from the page cache, on the brokers in this folder.
+	coldDir string
+	// Tiny records per second that replay writes to another topic.
+	trickle int
 	rounds  int
 	// If set, produce lists the periods in which acks took longer.
 	stallMin time.Duration
@@ -94,6 +98,8 @@ func parseOptions(words []string) (Options, error) {
 	commits := flags.String("commits", "auto", "when the group commits: auto or each")
 	flags.IntVar(&o.groups, "groups", 1, "number of groups that each read all records")
 	flags.IntVar(&o.backlog, "backlog", 0, "records to write first, which a consumer then catches up on")
+	flags.StringVar(&o.coldDir, "cold", "", "folder of the brokers whose segments leave the page cache after the backlog")
+	flags.IntVar(&o.trickle, "trickle", 0, "tiny records/s to write to another topic during a replay")
 	compression := flags.String("compression", "none", "none for random values, or lz4 or zstd for JSON")
 	credentials := flags.String("credentials", "", "folder with ca.pem and password, for TLS and SCRAM")
 	flags.IntVar(&o.rounds, "rounds", 5, "number of leaders to kill")

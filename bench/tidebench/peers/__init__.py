@@ -1,8 +1,10 @@
 """Who is measured."""
 
+from dataclasses import replace
+
 from .kafka import Kafka
 from .nats import Nats
-from .queues import RabbitMq, TidelogAmqp
+from .queues import RabbitMq, TidelogAmqp, TidelogAmqpBaseline
 from .tidelog import (Tidelog, TidelogBaseline, TidelogKafka, TidelogKafkaBaseline,
                       TidelogReplicated, TidelogRetention, TidelogSlowDisk)
 
@@ -40,6 +42,8 @@ def contenders(names, options):
         return chosen
     # The baseline is measured with each client that the current build is measured with.
     baselines = [TidelogKafkaBaseline(options)] if TidelogKafka.name in names else []
+    if TidelogAmqp.name in names:
+        baselines.append(TidelogAmqpBaseline(replace(options, tidelog=options.baseline)))
     if REFERENCE in names or not baselines:
         baselines.insert(0, TidelogBaseline(options))
     return [*baselines, *chosen]

@@ -2,6 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from pathlib import Path
 
 from ..load import run_load
 from ..processes import Failed, resident_mib
@@ -65,6 +66,8 @@ class Cluster(ABC):
 
     # Texts of its configuration files by name.
     settings: dict[str, str]
+    # The directory that holds those of its brokers.
+    data: Path
 
     @abstractmethod
     def pids(self):

@@ -6,7 +6,7 @@ import os
 from ..credentials import USER
 from ..maven import fetch_jars
 from ..processes import Process, free_ports, run_tool
-from ..workloads import WORKLOADS
+from ..workloads import LOCAL_WORKLOADS
 from .base import BROKERS, Contender, started
 from .kafka_load import CLIENT, LOAD, KafkaProtocolCluster, build_load
 
@@ -73,12 +73,12 @@ class Kafka(Contender):
             self.label = "Kafka, flush always"
             self.ack = ("On all in-sync replicas, at least two, each of which has fsynced it "
                         "(`log.flush.interval.messages=1`).")
-            self.figures = ("produce", "consume", "latency", "failover", *WORKLOADS)
+            self.figures = ("produce", "consume", "latency", "failover", *LOCAL_WORKLOADS)
         else:
             self.label = "Kafka, default"
             self.ack = ("On all in-sync replicas, at least two, written to the page cache; the "
                         "kernel writes it to the disk when it likes.")
-            self.figures = ("produce", "consume", "latency", "failover", "partitions", *WORKLOADS)
+            self.figures = ("produce", "consume", "latency", "failover", "partitions", *LOCAL_WORKLOADS)
 
     def client(self):
         return CLIENT

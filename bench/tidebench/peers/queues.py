@@ -7,7 +7,7 @@ from typing import Any, Protocol
 
 from .. import perf_test
 from ..processes import Process, free_ports, run_tool
-from ..workloads import QUEUE_RATES
+from ..workloads import QUEUE_LOADS
 from .base import BROKERS, Missing, started
 from .tidelog import Tidelog, TidelogKafkaCluster
 
@@ -28,7 +28,7 @@ class Options(Protocol):
 class QueueContender:
     """A system that gets a new cluster for each turn. Only its load needs a warm-up."""
 
-    figures = tuple(QUEUE_RATES)
+    figures = tuple(QUEUE_LOADS)
 
     def __init__(self, options: Options) -> None:
         self.options = options
@@ -42,8 +42,8 @@ class QueueContender:
     ) -> dict[str, Any]:
         """Measures a running cluster."""
         log, seconds = data / "perf-test.log", math.ceil(self.options.seconds)
-        rate = QUEUE_RATES[figure]
-        return perf_test.measure(self.options.cache, log, addresses, pids, rate, seconds)
+        load = QUEUE_LOADS[figure]
+        return perf_test.measure(self.options.cache, log, addresses, pids, load, seconds)
 
 
 class TidelogAmqp(QueueContender):
@@ -69,6 +69,13 @@ class TidelogAmqp(QueueContender):
             return self.run_load(figure, data, addresses, cluster.pids())
         finally:
             cluster.stop()
+
+
+class TidelogAmqpBaseline(TidelogAmqp):
+    """Another build of Tidelog, such as the last release, driven through its AMQP listener."""
+
+    name = "tidelog-amqp-baseline"
+    label = "Tidelog, baseline, AMQP clients"
 
 
 class RabbitMq(QueueContender):
