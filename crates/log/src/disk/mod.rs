@@ -93,7 +93,8 @@ pub enum Source {
     Disk,
 }
 
-/// An open file. Positions are absolute: there is no cursor.
+/// An open file. Positions are absolute: there is no cursor. The kernel does not read ahead in a real
+/// one, so a long scan should make large reads.
 pub trait File: Send + Sync + Debug {
     /// Reads up to `buffer.len()` bytes; fewer only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
@@ -107,9 +108,8 @@ pub trait File: Send + Sync + Debug {
         Ok(buffer)
     }
 
-    /// Like [`File::read_new`], and tells whether the page cache had the bytes. This turns off the
-    /// kernel's read-ahead for the file, because a throttle would not see that traffic. A wrapper
-    /// should forward this call.
+    /// Like [`File::read_new`], and tells whether the page cache had the bytes. A wrapper should
+    /// forward this call.
     #[doc(hidden)]
     fn read_traced(&self, bytes: usize, position: u64) -> io::Result<(Vec<u8>, Source)> {
         Ok((self.read_new(bytes, position)?, Source::Disk))

@@ -28,6 +28,10 @@ const HANDLE_TRIES: u32 = 1000;
 #[cfg(target_os = "linux")]
 const PROBE_EVERY_BYTES: usize = 128 * 1024;
 
+/// The kernel cuts a larger request for read-ahead to the device's limit, which is rarely below this.
+#[cfg(target_os = "linux")]
+const READ_AHEAD_STEP_BYTES: u64 = 256 * 1024;
+
 /// The real file system. When file descriptors are exhausted, it waits for one to become free.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsDisk;
@@ -53,7 +57,12 @@ impl Disk for OsDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
         options.read(true).write(open != Open::Read).create_new(open == Open::Create);
-        Ok(Arc::new(OsFile(self::open(|| options.open(path))?)))
+        let file = OsFile(self::open(|| options.open(path))?);
+        // Turn off the kernel's read-ahead, whose traffic no throttle sees. Every handle needs that:
+        // once any read has started it, it continues for all readers of the file.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fadvise(&file.0, 0, None, rustix::fs::Advice::Random);
+        Ok(Arc::new(file))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -167,7 +176,6 @@ impl File for OsFile {
     #[cfg(target_os = "linux")]
     fn read_traced(&self, bytes: usize, position: u64) -> io::Result<(Vec<u8>, Source)> {
         let range = position..position + bytes as u64;
-        self.advise(range.clone(), rustix::fs::Advice::Random);
         // Reading all the bytes without waiting would need a zeroed buffer, which costs more.
         let is_cached = range.rev().step_by(PROBE_EVERY_BYTES).all(|at| self.is_cached(at));
         Ok((self.read_new(bytes, position)?, if is_cached { Source::Cache } else { Source::Disk }))
@@ -175,7 +183,10 @@ impl File for OsFile {
 
     #[cfg(target_os = "linux")]
     fn read_ahead(&self, range: Range<u64>) {
-        self.advise(range, rustix::fs::Advice::WillNeed);
+        for start in range.clone().step_by(READ_AHEAD_STEP_BYTES as usize) {
+            let end = range.end.min(start + READ_AHEAD_STEP_BYTES);
+            self.advise(start..end, rustix::fs::Advice::WillNeed);
+        }
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
@@ -269,6 +280,8 @@ mod tests {
             assert_eq!(read, bytes[..mib]);
             source
         };
+        let other = OsDisk.open(&dir.path().join("f"), Open::Read).unwrap();
+        other.read_at(&mut [0; 100], 0).unwrap();
         assert_eq!([0, 1, 2, 3].map(source), [Source::Disk; 4], "the kernel does not read ahead");
         let flags = rustix::io::ReadWriteFlags::NOWAIT;
         let raw = fs::File::open(dir.path().join("f")).unwrap();

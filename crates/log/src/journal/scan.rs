@@ -49,6 +49,7 @@ pub(super) fn scan(
 ) -> Result<Damage, OpenError> {
     let file = disk::open_to_read(disk, path).map_err(OpenError::io("open", path))?;
     let end = file.len().map_err(OpenError::io("open", path))?.min(bytes_max);
+    file.read_ahead(0..end);
     let (mut position, mut frames_end, mut damage) = (0, 0, Damage::default());
     let (mut buffer, mut generation, mut next_block) = (Vec::new(), None, 0);
     while position < end {

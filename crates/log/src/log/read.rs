@@ -13,7 +13,7 @@ use super::lookup::CHUNK_BYTES_MAX;
 use super::state::State;
 use crate::disk::Source;
 use crate::error::Error;
-use crate::segment::{CHUNK_BYTES, Segment};
+use crate::segment::{CHUNK_BYTES, FileRead, Segment};
 
 /// Whether a read may start disk reads for the next ones. A throttled consumer's may not.
 #[doc(hidden)]
@@ -30,8 +30,8 @@ impl Log {
     ///
     /// Returns at least one batch if there is any, and up to `bytes_max` bytes. The first batch may
     /// start before `from`. Consecutive batches without records are returned as one, and the
-    /// first batch with records after them may exceed `bytes_max` too. A read from a file ends before
-    /// a large entry of which only a part would fit.
+    /// first batch with records after them may exceed `bytes_max` too. A read from a file may end
+    /// early at the start or the end of a large entry.
     pub fn read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
         self.read_shared(from, until, bytes_max).map(|batches| Read::copied(batches, from))
     }
@@ -110,16 +110,24 @@ impl Log {
             }
             (end, state.segment_from(from))
         };
-        self.read_cold(&segment, from..end, bytes_max, read_ahead)
+        let read = match read_partial(&segment, from..end, bytes_max) {
+            Some(read) => read,
+            None => self.read_entries(&segment, from..end, bytes_max)?,
+        };
+        self.touch(&segment);
+        // A smaller read looks up single records, so no next read follows.
+        if read_ahead == ReadAhead::On && bytes_max >= CHUNK_BYTES {
+            segment.read_ahead(read.bytes, read.source);
+        }
+        Ok((read.batches, read.source))
     }
 
-    fn read_cold(
+    fn read_entries(
         &self,
         segment: &Arc<Segment>,
         offsets: Range<Offset>,
         bytes_max: usize,
-        read_ahead: ReadAhead,
-    ) -> Result<(Vec<SharedBatch>, Source), Error> {
+    ) -> Result<FileRead, Error> {
         let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
         let mut end = 0;
         let scanner = segment.seek(chunk, |points| {
@@ -134,11 +142,8 @@ impl Log {
             let is_open = entry.into_batches().all(|batch| selection.offer(batch));
             selection.room().filter(|_| is_open)
         })?;
-        // A smaller read looks up single records, so no next read follows.
-        if read_ahead == ReadAhead::On && bytes_max >= CHUNK_BYTES {
-            segment.read_ahead(start..end.max(scanner.position()), scanner.source());
-        }
-        Ok((selection.finish(), scanner.source()))
+        let bytes = start..end.max(scanner.position());
+        Ok(FileRead { batches: selection.finish(), bytes, source: scanner.source() })
     }
 
     /// The time at which the leader appended the record at `offset`. Returns `None` if the offset
@@ -228,6 +233,15 @@ impl Log {
         })?;
         Ok(found)
     }
+}
+
+/// Reads within one large entry, if only a part of it is wanted and that part has records.
+fn read_partial(segment: &Segment, offsets: Range<Offset>, bytes_max: usize) -> Option<FileRead> {
+    let read = segment.read_partial(offsets.start, bytes_max)?;
+    let mut selection = Selection::new(offsets, bytes_max);
+    read.batches.into_iter().all(|batch| selection.offer(batch));
+    let batches = selection.finish();
+    batches.iter().any(SharedBatch::has_records).then_some(FileRead { batches, ..read })
 }
 
 impl State {

@@ -113,6 +113,12 @@ impl Index {
         last.map_or(limit, |point| point.position + every_bytes)
     }
 
+    /// The indexed entry from which to scan for `offset`, and the byte position of the next one.
+    pub(crate) fn interval_of(&self, offset: Offset) -> Option<(Point, Option<u64>)> {
+        let next = self.points.partition_point(|point| point.offset <= offset);
+        Some((self.points[next.checked_sub(1)?], self.points.get(next).map(|next| next.position)))
+    }
+
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<Point> {
         let count = self.points.partition_point(holds);
         Some(self.points[count.checked_sub(1)?])

@@ -3,6 +3,7 @@
 mod head;
 mod index;
 mod page_cache;
+mod partial;
 mod preallocate;
 mod recycle;
 mod scan;
@@ -18,6 +19,7 @@ use tidelog_types::{LogIndex, Offset, Timestamp, canary};
 
 pub(crate) use head::{Head, HeadError};
 pub(crate) use index::{Index, Point};
+pub(crate) use partial::FileRead;
 pub(crate) use preallocate::torn_bytes;
 pub(crate) use recycle::RECYCLED;
 pub(crate) use scan::{ScanError, Scanned, Scanner, find_sync_proof};

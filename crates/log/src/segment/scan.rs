@@ -171,13 +171,18 @@ impl Scanner {
         self.position
     }
 
+    /// Advances past the entry at the current position, whose verified size is `extent`.
+    pub(super) const fn skip(&mut self, extent: Extent) {
+        self.position += extent.padded();
+    }
+
     /// Advances to the entry `index`. Corruption in the skipped entries is ignored, because the
     /// caller does not need them.
     pub(crate) fn skip_to(&mut self, index: LogIndex) -> Result<(), ScanError> {
         while self.position < self.end {
             match self.envelope() {
                 Ok((envelope, _)) if envelope.header.position.index >= index => break,
-                Ok((_, extent)) => self.position += extent.padded(),
+                Ok((_, extent)) => self.skip(extent),
                 Err(ScanError::Flaw(position, flaw)) => {
                     let is_wanted = |found: &Envelope| found.header.position.index == index;
                     let found = self.skip_corruption(is_wanted).map_err(ScanError::Io)?;
@@ -203,12 +208,17 @@ impl Scanner {
 
     /// Reads and verifies the envelope at the current position.
     pub(super) fn envelope(&mut self) -> Result<(Envelope, Extent), ScanError> {
+        self.envelope_with_bytes().map(|(envelope, extent, _)| (envelope, extent))
+    }
+
+    /// Also returns the entry's bytes, of which only those that the envelope's CRC covers are verified.
+    pub(super) fn envelope_with_bytes(&mut self) -> Result<(Envelope, Extent, Bytes), ScanError> {
         let extent = self.extent()?;
         let is_sparse = self.skips_bodies && extent.bytes() > super::CHUNK_BYTES;
         let bytes =
             if is_sparse { self.headers(extent)? } else { self.window(extent.padded() as usize)? };
         let envelope = Envelope::decode(&bytes, self.generation);
-        Ok((envelope.map_err(|flaw| ScanError::Flaw(self.position, flaw))?, extent))
+        Ok((envelope.map_err(|flaw| ScanError::Flaw(self.position, flaw))?, extent, bytes))
     }
 
     /// Reads only the bytes of an entry that its envelope's CRC covers. The rest are zeros.
@@ -233,7 +243,7 @@ impl Scanner {
         Ok((extent, self.window(extent.padded() as usize)?))
     }
 
-    fn extent(&mut self) -> Result<Extent, ScanError> {
+    pub(super) fn extent(&mut self) -> Result<Extent, ScanError> {
         let flaw = |what| ScanError::Flaw(self.position, Flaw::Bad(what));
         let (no_envelope, truncated) = (flaw("no entry header found"), flaw("entry is truncated"));
         let fixed = self.window(ENVELOPE_BYTES_MIN)?;
