@@ -1,4 +1,4 @@
-"""Prints the mirror's figures in docs/benchmarks.md."""
+"""Prints the speed of a mirror."""
 
 import os
 import statistics

@@ -1,4 +1,4 @@
-"""The figures in docs/benchmarks.md."""
+"""Prints the speed of tiered storage."""
 
 import statistics
 import time
