@@ -159,7 +159,7 @@ impl QueueHandle {
         }
         if records_max > 0 && self.can_lease_with_settlements() {
             let options = ReceiveOptions { records_max, ..ReceiveOptions::default() };
-            return self.settle_and_lease(settlements, options).await;
+            return self.settle_and_lease_unchecked(settlements, options).await;
         }
         let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
         let outcomes = settle::settle(&self.target, settlements, deadline).await;
@@ -179,6 +179,14 @@ impl QueueHandle {
         options: ReceiveOptions,
     ) -> Result<(Vec<SettleOutcome>, Vec<QueueDelivery>), Error> {
         self.authorize(Access::Work)?;
+        self.settle_and_lease_unchecked(settlements, options).await
+    }
+
+    async fn settle_and_lease_unchecked(
+        &self,
+        settlements: &[(Receipt, Action)],
+        options: ReceiveOptions,
+    ) -> Result<(Vec<SettleOutcome>, Vec<QueueDelivery>), Error> {
         let session = &self.queues.session;
         session.touch_consumer(worker_of(self.queue()));
         let (outcomes, deliveries) = settle_and_lease(&self.target, settlements, options).await?;
