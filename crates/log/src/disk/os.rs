@@ -24,7 +24,7 @@ const SLICES_MAX: usize = 1024;
 const HANDLE_PAUSE: Duration = Duration::from_millis(10);
 const HANDLE_TRIES: u32 = 1000;
 
-/// The distance between the bytes of a range that are probed to see whether it is in the page cache.
+/// A traced read probes one byte at this interval to see whether its range is in the page cache.
 #[cfg(target_os = "linux")]
 const PROBE_EVERY_BYTES: usize = 128 * 1024;
 

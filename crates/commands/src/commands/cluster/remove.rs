@@ -27,7 +27,7 @@ pub(super) async fn run(globals: &Globals, args: &RemoveArgs) -> Result<ExitCode
     let client = connect(globals).await?;
     let id = args.broker;
     let (admin, broker) = (client.admin(), BrokerId(id));
-    // With --yes, the controller decides, because this broker's list may be out of date.
+    // With --yes, the controller decides, because the responding broker's metadata may be stale.
     if !globals.yes && admin.cluster().await?.brokers.iter().all(|known| known.id != broker) {
         return Err(Failure::new(format!("broker {id} is not in the cluster"))
             .next_step("list the brokers: tidelog cluster brokers"));
