@@ -164,6 +164,9 @@ def test_every_link_has_a_target():
                 broken.append(f"{page.name}: {path}#{anchor}")
     assert broken == []
 
+    tour = (ROOT / "ARCHITECTURE.md").read_text().split("\n## Tour of one record")[1]
+    assert len(re.findall(r"\]\(crates/\S+\.rs\)", tour.split("\n## ")[0])) >= 10
+
 
 def test_the_index_lists_every_page_and_the_guides_are_short():
     parts = re.split(r"(?m)^## ", (ROOT / "docs/README.md").read_text())[1:]
