@@ -636,10 +636,9 @@ impl Cluster {
     /// leader in time, so this retries as a broker does.
     pub(crate) async fn step_at(&self, leader: NodeId, target: &Target) -> MemberStep {
         let deadline = Instant::now() + TIMEOUT;
+        let partition = self.partition(leader);
+        let term = partition.leadership().borrow().term;
         loop {
-            self.transfer_to(leader).await;
-            let partition = self.partition(leader);
-            let term = partition.leadership().borrow().term;
             match partition.step_towards(term, target).await {
                 Err(MemberError::NotLeader) if Instant::now() < deadline => {}
                 step => return step.unwrap(),

@@ -82,6 +82,7 @@ async fn a_leader_without_its_first_segment_neither_copies_the_gap_nor_removes_a
     for id in [1, 2].map(node) {
         lose_first_segment(&mut cluster, id).await;
     }
+    cluster.transfer_to(node(1)).await;
     for voters in [&[1, 2][..], &[1, 4, 5]] {
         let voters = BTreeSet::from_iter(voters.iter().copied().map(node));
         let target = Target { voters, ..Target::default() };
