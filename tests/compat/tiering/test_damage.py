@@ -61,6 +61,40 @@ def test_a_missing_object_stops_eviction_until_it_is_uploaded_again(site):
     assert site.cli.consume(topic) == numbered(500)
 
 
+def test_records_that_another_replica_has_are_not_given_up(new_site, directory):
+    with new_site(directory) as site:
+        topic = site.topic({"local.retention.bytes": "-2"})
+        site.fill(topic, 100)
+        site.cli.run("remote", "flush", topic)
+        site.configure(topic, {"remote.log.copy.disable": "true"})
+        site.fill(topic, 400, 100)
+        site.wait_until_healthy()
+        topic_id = site.topic_id(topic)
+
+        # Only broker 3 keeps the records that are not uploaded, and it stays down.
+        for broker in site.ids:
+            site.brokers[broker].kill()
+        for broker in (1, 2):
+            for file in sorted((site._data_dir(broker) / f"{topic_id}-0").glob("*.log"))[:-1]:
+                file.unlink()
+            site.start(broker)
+        directory.files(topic_id, "data")[0].unlink()
+        wait_until(lambda: site.cli.succeeds("remote", "status", topic), "a quorum")
+        status = site.wait_for(topic, lambda it: it["problem"])
+        assert status["remote"]["end"] < status["local"]["start"]
+        assert "are missing" in status["problem"] and "--accept-loss" not in status["problem"]
+        for flag in ("--accept-loss", "--trust-listing"):
+            error = site.cli.error("remote", "check", topic, "--repair", flag, "-y")
+            assert "another replica may have them" in error
+
+        site.start(3)
+        site.wait_for(topic, lambda it: it["local"]["start"] == 0)
+        assert site.check(topic, "--repair")["problems"] == []
+        site.configure(topic, {"remote.log.copy.disable": "false", "local.retention.bytes": 1})
+        site.wait_for_eviction(topic, 250)
+        assert site.cli.consume(topic) == numbered(500)
+
+
 def test_a_lost_manifest_is_rebuilt_from_the_objects(site):
     topic = site.evicted_topic()
     for file in site.store.files(site.topic_id(topic), "manifests"):

@@ -13,6 +13,7 @@ use tracing::field::display;
 use tracing::{error, info, warn};
 
 use super::StoreError;
+use super::supervisor::is_tiered;
 use crate::Core;
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
@@ -105,6 +106,12 @@ pub(super) fn of_replica(core: &Core, machine: &Machine, replica: &Replica) -> O
         return is_wanted
             .then(|| "remote.url is not set, so nothing is uploaded or evicted".to_owned());
     };
+    // This comes first, because the other problems that it causes would advise accepting the loss.
+    if is_tiered(machine, replica)
+        && let Some(missing) = missing_records(partition)
+    {
+        return Some(missing);
+    }
     let worker = core.tiering.workers.locked().get(&replica.group).cloned()?;
     // Only a check by the leader can clear known damage.
     let kept = partition.watermarks().progress.log_start..partition.archive().extent.end;
@@ -117,6 +124,16 @@ pub(super) fn of_replica(core: &Core, machine: &Machine, replica: &Replica) -> O
         .or(worker.problems.all().pop())
         .or(read)
         .or_else(|| held_tombstones(machine, partition))
+}
+
+/// Describes the records that a replica has lost from its disk, and may still restore.
+pub(super) fn missing_records(partition: &Partition) -> Option<String> {
+    let offsets = partition.restorable_offsets()?;
+    Some(format!(
+        "the local records at offsets {} to {} are missing, and another replica may have them: see `tidelog cluster health`",
+        offsets.start,
+        offsets.end.0 - 1
+    ))
 }
 
 /// Says so if compaction keeps its tombstones until an operator acts.

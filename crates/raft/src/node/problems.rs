@@ -93,9 +93,10 @@ impl Shared {
         }
         let Completeness::Missing(offsets) = replica.completeness() else { return None };
         self.problems.found_incomplete.notify_one();
-        let why =
-            replica.loss.locked().clone().unwrap_or_else(|| "they are being copied".to_owned());
-        Some(format!("{offsets}; {why}"))
+        Some(match &*replica.loss.locked() {
+            Some(failure) => format!("{offsets}; {failure}"),
+            None => format!("{offsets}; they are being copied"),
+        })
     }
 }
 

@@ -1,15 +1,18 @@
 //! A partition's part in tiered storage: changes to its archive, and the eviction of segments.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_remote::RemoteLog;
 use tidelog_state::archive::{Archive, ArchiveCommand};
 use tidelog_state::partition::RESTORE_REVISION;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, LogIndex, Offset, Timestamp};
 
 use super::Partition;
 use crate::ProposeError;
+use crate::replica::completeness::{Completeness, RestoreFailure};
 
 /// The log refuses an entry of more than 16 MiB, which would stop the replica.
 const COMMAND_BYTES_MAX: usize = 15 << 20;
@@ -58,6 +61,16 @@ impl Partition {
             .max(placeholders_end)
             .max(self.tier.evicted_to())
             .max(self.replica.log.log_start())
+    }
+
+    /// The offsets that this replica has lost from the start of its disk, unless it has found that no
+    /// other replica has them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restorable_offsets(&self) -> Option<Range<Offset>> {
+        let Completeness::Missing(missing) = self.replica.completeness() else { return None };
+        let is_lost = *self.replica.loss.locked() == Some(RestoreFailure::NoCopy(missing.end));
+        (!is_lost).then_some(missing.start..missing.end)
     }
 
     /// The start of the last segment that begins at or below `offset`, and that could be the first.

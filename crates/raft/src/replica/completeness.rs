@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use tidelog_types::{LogIndex, NodeId};
+use tidelog_types::{LogIndex, NodeId, Offset};
 
 use super::Replica;
 use super::metrics::latest;
@@ -19,6 +19,16 @@ pub(crate) enum Completeness {
     /// The log starts late, but the replica may not know the latest trim.
     Unverified,
     Missing(Missing),
+}
+
+/// Why the last attempt to restore the missing records failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RestoreFailure {
+    #[error("no other replica has them: restore the files, or trim the partition to offset {0}")]
+    NoCopy(Offset),
+    /// A voter that may have the records could not supply them yet.
+    #[error("{0}")]
+    Delayed(String),
 }
 
 impl Replica {

@@ -50,6 +50,7 @@ use tokio::time::Instant;
 use tracing::{debug, error};
 
 use self::catch_up_barrier::CatchUpBarrier;
+use self::completeness::RestoreFailure;
 use self::election_timer::ElectionTimer;
 use self::failover::Failover;
 use self::leadership::{Leadership, Role, failure, track_leadership};
@@ -95,7 +96,7 @@ pub(crate) struct Replica {
     pub(crate) log: Arc<Log>,
     pub(crate) start: Arc<LogStart>,
     /// Why the missing records at the start of the log could not be restored.
-    pub(crate) loss: Arc<Mutex<Option<String>>>,
+    pub(crate) loss: Arc<Mutex<Option<RestoreFailure>>>,
     /// Restricts voting and campaigning while this replica may be missing entries that it once
     /// acked.
     barrier: Arc<CatchUpBarrier>,

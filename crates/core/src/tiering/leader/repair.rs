@@ -18,7 +18,7 @@ use super::Leader;
 use super::proof::prove;
 use crate::tiering::listing::{best_at, is_orphaned, origins};
 use crate::tiering::store::{concurrently, damage};
-use crate::tiering::{StoreError, failed};
+use crate::tiering::{StoreError, failed, health};
 
 /// What a repair needs before it uses an object that only a listing shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +44,9 @@ impl Leader<'_> {
         loss: Loss,
     ) -> Result<(), StoreError> {
         self.confirm().await?;
+        if loss == Loss::Accepted || evidence == Evidence::Listing {
+            self.refuse_while_restorable()?;
+        }
         let archive = self.partition.archive();
         let mut manifest = damage(self.remote().manifest(&archive).await)?
             .map(Arc::unwrap_or_clone)
@@ -110,6 +113,11 @@ impl Leader<'_> {
         Ok(())
     }
 
+    /// A gap or an unproven object would let the other replicas evict the only copies of the records.
+    fn refuse_while_restorable(&self) -> Result<(), StoreError> {
+        health::missing_records(&self.partition).map_or(Ok(()), |missing| Err(failed(missing)))
+    }
+
     /// The data objects of a lost manifest or page, if the disk lacks their records and all of them are found.
     async fn proven_rows(&self, lost: ObjectId, extent: Extent) -> Result<Vec<Row>, StoreError> {
         if extent.start.max(self.log_start()) >= self.partition.local_start().min(extent.end) {
@@ -168,6 +176,7 @@ impl Leader<'_> {
         if loss == Loss::Accepted {
             return self.put_gap(hole, self.partition.archive().extent.first_append).await;
         }
+        self.refuse_while_restorable()?;
         Err(failed(format_args!(
             "no object has the offsets {} to {}: bring it back, or run `tidelog remote check --repair --accept-loss`",
             hole.start,

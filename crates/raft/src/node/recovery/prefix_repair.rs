@@ -17,7 +17,7 @@ use super::scrub::ScrubReport;
 use crate::link::read_records;
 use crate::node::Shared;
 use crate::replica::Replica;
-use crate::replica::completeness::Completeness;
+use crate::replica::completeness::{Completeness, RestoreFailure};
 use crate::sources::with_sources;
 use crate::store::space_budget::Work;
 
@@ -55,11 +55,8 @@ impl Shared {
             self.scrubber.counters.found();
         }
         let failure = self.repair_prefix(replica, offsets.start).await.err().map(|err| match err {
-            RepairError::GivenUp(_) => format!(
-                "no other replica has them: restore the files, or trim the partition to offset {}",
-                offsets.end
-            ),
-            err => with_sources(&err),
+            RepairError::GivenUp(_) => RestoreFailure::NoCopy(offsets.end),
+            err => RestoreFailure::Delayed(with_sources(&err)),
         });
         match &failure {
             None => {
@@ -69,7 +66,7 @@ impl Shared {
             }
             Some(why) => {
                 if before != failure {
-                    warn!(%group, why, "cannot restore the missing records yet");
+                    warn!(%group, why = why.to_string(), "cannot restore the missing records yet");
                 }
                 report.left.push(format!("{reason}; {why}"));
             }
