@@ -321,6 +321,7 @@ impl Injector {
         if loss.affects_votes() {
             observer.loses_votes(fault.broker);
         }
+        observer.lost_file(&loss.path);
         machine.disk.lose(rest);
         if loss.stops_broker() {
             self.to_restore = Some((loss, before));

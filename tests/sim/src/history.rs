@@ -1,6 +1,7 @@
 //! The history that clients observed: sends, acks and reads, with their times.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -85,6 +86,8 @@ pub(crate) struct History {
     pub(crate) sent: BTreeSet<String>,
     /// Acknowledged records, in the order of their acks.
     pub(crate) acks: Vec<Ack>,
+    /// The file or folder that a fault has taken from a broker.
+    pub(crate) lost_file: Option<PathBuf>,
     /// How many acknowledged records were verified on the disks.
     pub(crate) looked_up: u64,
     /// The acknowledged record with the highest offset in each partition.

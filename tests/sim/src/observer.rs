@@ -99,6 +99,11 @@ impl Observer {
         self.forgetful = Some(broker);
     }
 
+    /// Records that a fault has removed, emptied or rolled back `path`.
+    pub(crate) fn lost_file(&self, path: &Path) {
+        self.history.lock().lost_file = Some(path.to_owned());
+    }
+
     /// Records that the log of `group` on `broker` was corrupted.
     pub(crate) fn rotted(&mut self, broker: u32, group: String) {
         self.rotten.insert((broker, group), self.trace.look(str::len));

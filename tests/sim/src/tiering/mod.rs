@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `objects_never_change` | No object is overwritten with other bytes. |
 //! | `needed_objects_stay` | No object is deleted while the newest manifest in the store names it. |
-//! | `offsets_are_local_or_remote` | A leader's log starts no later than its archive ends. |
+//! | `offsets_are_local_or_remote` | A leader's log starts no later than its archive ends, unless a fault took its file and the status says so. |
 //! | `archives_catch_up` | After the healing, everything is uploaded and intact, no garbage is left, and no guard has tripped. |
 //! | `restores_are_exact` | A new cluster, itself under faults, has the same records at the same offsets. |
 //! | `mistakes_are_refused` | An older copy of the disks, a leftover rehearsal and a broker with another store change no upload. |
@@ -17,7 +17,7 @@ mod store;
 use std::time::Duration;
 
 use tidelog_client::admin::NewTopic;
-use tidelog_client::remote::{CheckOptions, Remote};
+use tidelog_client::remote::{CheckOptions, Remote, RemotePartition};
 use tidelog_client::{Offset, TopicPartition};
 use tokio::time::{sleep, timeout};
 
@@ -78,6 +78,7 @@ impl Stage {
                 for partition in status.topics.iter().flat_map(|topic| &topic.partitions) {
                     if partition.local.as_ref().map(|local| local.start)
                         > partition.remote.as_ref().map(|remote| remote.end)
+                        && !self.reports_lost_file(partition)
                     {
                         self.history
                             .violated("offsets_are_local_or_remote", format!("{partition:?}"));
@@ -89,6 +90,15 @@ impl Stage {
         self.wait_until_well(Needs::Everything).await;
         self.until_ok("archives_catch_up", async || self.check_archives(&remote).await).await;
         Ok(())
+    }
+
+    /// Whether a fault has taken a file from a partition with this number, and the status names the
+    /// missing records. A replica may lead while it restores them.
+    fn reports_lost_file(&self, partition: &RemotePartition) -> bool {
+        let folder_end = format!("-{}/", partition.partition);
+        let lost_file = self.history.lock().lost_file.clone();
+        lost_file.is_some_and(|path| path.to_string_lossy().contains(&folder_end))
+            && partition.problem.as_ref().is_some_and(|problem| problem.contains("are missing"))
     }
 
     /// Returns the partitions, each with the number of offsets that its leader has evicted.
