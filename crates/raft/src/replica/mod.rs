@@ -317,13 +317,15 @@ impl Replica {
     pub(crate) fn stop(&self) -> BoxFuture<'static, ()> {
         // Release the paused replication streams.
         self.liveness.contact.touch();
+        // Abort any wait for disk space or a repair, or openraft would never stop. Do so before the
+        // future runs: the process may exit first, and the cancelled Raft task would be logged as a
+        // panic.
+        self.log.set_wait_on_full_disk(false);
+        self.closing.send_replace(true);
         let raft = self.raft.clone();
         let log = Arc::clone(&self.log);
-        let (group, closing) = (self.group, Arc::clone(&self.closing));
+        let group = self.group;
         Box::pin(async move {
-            // Abort any wait for disk space or a repair, or openraft would never stop.
-            log.set_wait_on_full_disk(false);
-            closing.send_replace(true);
             if let Err(err) = raft.shutdown().await {
                 debug!(%group, %err, "Raft had already stopped");
             }
