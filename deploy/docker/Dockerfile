@@ -9,7 +9,7 @@ ARG VERSION=0.2.0
 # The build context has no git repository.
 ARG COMMIT=unknown
 
-FROM docker.io/library/rust:1.95.0-slim-bookworm AS build
+FROM docker.io/library/rust:1.100.1-slim-bookworm AS build
 
 # The image gets this stage's libraries and CAs, so they need their security updates.
 RUN apt-get update \

@@ -11,7 +11,6 @@ pub use tidelog_commands::{
 };
 
 /// Parses this process's arguments, runs the command, and returns its exit code.
-#[must_use]
 pub fn main() -> ExitCode {
     tidelog_commands::main(env!("TIDELOG_COMMIT"))
 }

@@ -74,7 +74,6 @@ use terminal::{block_on, ignored_variables, report, warn};
 
 /// Parses this process's arguments, runs the command, and returns its exit code. `commit` identifies
 /// the build.
-#[must_use]
 pub fn main(commit: &'static str) -> ExitCode {
     version::set_commit(commit);
     let cli = parse().unwrap_or_else(|error| escape_arguments(suggest_from(error)).exit());

@@ -69,7 +69,7 @@ impl Gauge {
     /// Increments the gauge until the guard is dropped. Returns `None` at `max`.
     pub(crate) fn admit(self: &Arc<Self>, max: usize) -> Option<GaugeGuard> {
         let increment = |value: u64| (value < max as u64).then_some(value + 1);
-        let admitted = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
+        let admitted = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, increment);
         admitted.ok().map(|_| GaugeGuard { gauge: Some(Arc::clone(self)), _counted: None })
     }
 

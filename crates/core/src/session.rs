@@ -294,7 +294,7 @@ impl Session {
                 core.security.would_deny.add(1);
                 core.security
                     .denials
-                    .record(self.subject(), Some(action).filter(|_| !self.lacks_credentials()));
+                    .record(self.subject(), (!self.lacks_credentials()).then_some(action));
                 core.security.audit.record_repeated(core, event(EventKind::WouldDeny));
             }
             Verdict::Denied => {

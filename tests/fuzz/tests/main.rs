@@ -1,6 +1,5 @@
 //! Fuzzes every target briefly, replays the corpus, and checks the list of decoders.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "tests say how much they tried")]
 
 mod table;

@@ -42,9 +42,9 @@ async fn http2_is_told_every_limit_and_what_crosses_one_is_closed() {
     let settings = raw.frame().await.unwrap();
     assert_eq!(settings.kind, SETTINGS);
     let setting = |id: u16| {
-        let pairs = settings.payload.chunks_exact(6);
+        let pairs = settings.payload.as_chunks::<6>().0.iter();
         let found = pairs.filter(|pair| u16::from_be_bytes([pair[0], pair[1]]) == id);
-        let value = |pair: &[u8]| u32::from_be_bytes([pair[2], pair[3], pair[4], pair[5]]);
+        let value = |pair: &[u8; 6]| u32::from_be_bytes([pair[2], pair[3], pair[4], pair[5]]);
         found.map(value).next_back()
     };
     // RFC 9113, 6.5.2.

@@ -1,5 +1,4 @@
 //! Tests the client against fake brokers with fault injection.
-#![expect(clippy::unwrap_used, reason = "clippy exempts tests, but not the functions they share")]
 
 mod admin;
 mod connect;

@@ -1,7 +1,5 @@
 //! Integration tests that run real nodes over loopback connections.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod address_change;
 mod bootstrap;
 mod cluster;

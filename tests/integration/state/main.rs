@@ -1,6 +1,6 @@
 //! Tests of the state machines through their public API: golden scripts, golden bytes and
 //! randomized model checks.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "these are tests")]
+#![expect(clippy::print_stdout, reason = "these are tests")]
 
 mod archives;
 mod assign;

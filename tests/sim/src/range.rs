@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::num::ParseIntError;
-use std::process::{self, Command, ExitCode, Output};
+use std::process::{self, Command, Output};
 use std::str::FromStr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -95,8 +95,8 @@ impl Outcome {
         self.of(End::Violated).is_empty()
     }
 
-    /// Prints a one-line summary and returns the exit code.
-    pub(crate) fn tell(&self) -> ExitCode {
+    /// Prints a one-line summary.
+    pub(crate) fn tell(&self) {
         let [held, excused, void, violated] =
             [End::Held, End::Excused, End::Void, End::Violated].map(|end| self.of(end));
         eprintln!(
@@ -109,7 +109,6 @@ impl Outcome {
             void.len(),
             violated.len()
         );
-        if self.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
     /// The summed counters, plus the number of seeds that passed or were void.

@@ -140,12 +140,13 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = flag.or(arguments.only_forgotten.then_some("--only-forgotten"));
     let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
-    let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
+    outcome.tell();
+    let missing = workloads::missing(&outcome.figures());
     if arguments.every_workload && !missing.is_empty() {
         eprintln!("no seed of {seeds} had these workloads: {}", missing.join(", "));
         return ExitCode::FAILURE;
     }
-    code
+    if outcome.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {

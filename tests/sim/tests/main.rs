@@ -1,8 +1,6 @@
 //! Tests of the simulator binary, and of the faults in `docs/testing.md`, which need the build flags
 //! of this folder.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod dead_letter_access;
 mod determinism;
 #[cfg(tidelog_faults)]

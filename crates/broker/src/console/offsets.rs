@@ -131,15 +131,15 @@ pub(super) async fn ranges_from(
     for &(topic, partition) in partitions {
         items.extend([(topic, partition, first), (topic, partition, END)]);
     }
-    let range = |pair: &[Result<ListedOffset, Error>]| {
-        let (start, end) = (pair[0].clone()?.offset, pair[1].clone()?.offset);
+    let range = |[start, end]: &[Result<ListedOffset, Error>; 2]| {
+        let (start, end) = (start.clone()?.offset, end.clone()?.offset);
         Ok(if let Spec::Offset(offset) = from {
             offset.max(start).min(end)..end
         } else {
             start.min(end)..end
         })
     };
-    Ok(look_up(session, items, isolation).await?.chunks_exact(2).map(range).collect())
+    Ok(look_up(session, items, isolation).await?.as_chunks().0.iter().map(range).collect())
 }
 
 /// Like [`ranges_from`] for the committed records of one topic. Fails if any partition does.

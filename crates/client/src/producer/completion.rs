@@ -213,7 +213,7 @@ impl Delivery {
         if !self.is_seen.swap(true, Ordering::Relaxed) {
             let unseen = &self.completion.unseen;
             let _ = unseen
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |count| count.checked_sub(1));
         }
         error.clone().with_record(self.record.clone())
     }

@@ -51,7 +51,8 @@ mod tests {
     fn every_command_has_a_page_and_every_page_a_command() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("man1");
-        run(&ManArgs { dir: dir.clone() }, Cli::command()).unwrap();
+        let code = run(&ManArgs { dir: dir.clone() }, Cli::command()).unwrap();
+        assert_eq!(code, ExitCode::SUCCESS);
         let mut expected = BTreeSet::new();
         names(&Cli::command(), "tidelog", &mut expected);
         let written = fs::read_dir(&dir).unwrap();

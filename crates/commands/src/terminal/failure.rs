@@ -151,7 +151,6 @@ impl Failure {
     }
 
     /// Returns the process exit code.
-    #[must_use]
     pub fn exit_code(&self) -> ExitCode {
         match self.exit {
             _ if self.quiet => ExitCode::SUCCESS,

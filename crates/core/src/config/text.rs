@@ -140,7 +140,7 @@ impl ByteOrder {
     }
 
     fn units(self, bytes: &[u8]) -> impl Iterator<Item = u16> {
-        bytes.chunks_exact(2).map(move |pair| self.unit([pair[0], pair[1]]))
+        bytes.as_chunks().0.iter().map(move |pair| self.unit(*pair))
     }
 
     /// Whether `head` starts with two ASCII characters in this byte order.

@@ -78,7 +78,7 @@ impl Reservation {
         let fits = |used: usize| {
             used.checked_add(bytes).filter(|sum| *sum <= ceiling || used == 0 && *sum <= max)
         };
-        let taken = self.budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
+        let taken = self.budget.used.try_update(Ordering::Relaxed, Ordering::Relaxed, fits);
         match (taken, &self.owner) {
             (Ok(_), _) => self.count(bytes),
             (Err(used), Some((account, limit))) => {

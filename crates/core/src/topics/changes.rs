@@ -102,7 +102,7 @@ impl TopicChanges<'_> {
             if !self.validate_only {
                 info!(topic = name, %id, partitions, replication_factor, configs = set, "created a topic");
             }
-            let id = Some(id).filter(|_| !self.validate_only);
+            let id = (!self.validate_only).then_some(id);
             Ok(TopicInfo { id, partitions, replication_factor, configs })
         };
         self.audited(Change::topic("CreateTopic", name, &set), create).await

@@ -77,7 +77,7 @@ impl Log {
     ) -> Option<Vec<SharedBatch>> {
         let state = self.state();
         let readable = state.first().base_offset()..until.min(state.written.next_offset);
-        let end = Some(readable.end).filter(|_| readable.contains(&from))?;
+        let end = readable.contains(&from).then_some(readable.end)?;
         state.batches_from(from, end, bytes_max)
     }
 

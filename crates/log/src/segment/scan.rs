@@ -356,7 +356,7 @@ fn find(
     while start < end {
         let left = usize::try_from(end - start).unwrap_or(usize::MAX);
         let chunk = read(file, start, SEARCH_BYTES.min(left))?;
-        for (at, word) in (0..).zip(chunk.chunks_exact(ALIGN as usize)) {
+        for (at, word) in (0..).zip(chunk.as_chunks::<{ ALIGN as usize }>().0) {
             let position = start + at * ALIGN;
             if word[..4] == tag
                 && let Some(envelope) = envelope_at(file, generation, position, end)?

@@ -80,6 +80,9 @@ pub(super) fn whole(bytes: &[u8]) -> Result<&Head, BatchError> {
 pub(super) fn crc_of(batch: &[u8]) -> u32 {
     #[cfg(feature = "fast-crc")]
     use crc_fast::crc32_iscsi as crc32c;
+    // A feature cannot remove a dependency, and Cargo would report this one as unused.
+    #[cfg(feature = "fast-crc")]
+    use ::crc32c as _;
     #[cfg(not(feature = "fast-crc"))]
     use crc32c::crc32c;
     crc32c(&batch[CRC_FROM..])

@@ -1,8 +1,6 @@
 //! Each rule accepts the good example histories in its directory and rejects the bad ones, which
 //! must violate no other rule.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod register;
 
 use std::fs;

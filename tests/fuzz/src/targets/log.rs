@@ -337,7 +337,7 @@ fn fix_up_votes(bytes: &mut [u8]) {
     let crc = crc32c::crc32c(&bytes[..60]);
     seal(bytes, 60, crc);
     let generation = crc32c::crc32c(&bytes[24..32]);
-    for record in bytes[HEAD..].chunks_exact_mut(RECORD) {
+    for record in bytes[HEAD..].as_chunks_mut::<RECORD>().0 {
         let crc = crc32c::crc32c_append(generation, &record[4..]);
         seal(record, 0, crc);
     }
@@ -389,7 +389,7 @@ fn fix_up_segment(bytes: &mut [u8]) {
         let mut appended = bytes[at..at + FIXED + 8 * parts].to_vec();
         if is_compacted {
             let original = &bytes[at + FIXED + 8 * parts..body];
-            let lengths = original.chunks_exact(8).map(|part| number(part, 0) as u32);
+            let lengths = original.as_chunks::<8>().0.iter().map(|part| number(part, 0) as u32);
             let sum = lengths.fold(0_u32, u32::saturating_add);
             appended[8] = Kind::Records as u8;
             appended[76..80].copy_from_slice(&sum.to_be_bytes());

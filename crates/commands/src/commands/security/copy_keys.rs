@@ -44,7 +44,7 @@ pub(super) async fn run(globals: &Globals, args: &CopyKeysArgs) -> Result<ExitCo
             Ok(has_changed) => {
                 warned = None;
                 if has_changed {
-                    print(globals, args)?;
+                    let _success = print(globals, args)?;
                 }
             }
             // The broker keeps the files that it has.

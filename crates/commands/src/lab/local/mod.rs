@@ -225,8 +225,9 @@ impl LocalCluster {
 /// Finds three free ports for each of `brokers` brokers.
 fn free_broker_ports(brokers: u32) -> Result<Vec<BrokerPorts>, Error> {
     let host = Ipv4Addr::LOCALHOST;
-    let of_broker = |p: &[u16]| BrokerPorts { host, client: p[0], internal: p[1], http: p[2] };
-    Ok(free_ports(3 * brokers as usize)?.chunks_exact(3).map(of_broker).collect())
+    let of_broker =
+        |&[client, internal, http]: &[u16; 3]| BrokerPorts { host, client, internal, http };
+    Ok(free_ports(3 * brokers as usize)?.as_chunks().0.iter().map(of_broker).collect())
 }
 
 fn index(id: u32) -> usize {

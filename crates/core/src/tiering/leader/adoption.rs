@@ -61,9 +61,8 @@ impl Leader<'_> {
         if machine.mirrors().copying(group.topic).is_some() {
             // The mirror must notice if its source has removed tombstones since.
             let mut source = self.partition.write_state().source.clone();
-            source.caught_up =
-                Some(provenance.caught_up.map_or(complete_to, |time| time.min(complete_to)))
-                    .filter(|_| !manifest.rows.is_empty());
+            source.caught_up = (!manifest.rows.is_empty())
+                .then(|| provenance.caught_up.map_or(complete_to, |time| time.min(complete_to)));
             self.partition
                 .change_write_state(&ModeCommand::Checkpoint(RESTORE_REVISION, source))
                 .await

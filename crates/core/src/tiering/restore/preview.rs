@@ -143,8 +143,7 @@ impl TopicPreview {
         let complete_to =
             partitions.iter().map(|partition| partition.complete_to).min().unwrap_or_default();
         // No record is older than its topic, unless the topic was restored.
-        let created =
-            Some(topic.created).filter(|_| machine.tiering().ancestors(topic.id).is_empty());
+        let created = machine.tiering().ancestors(topic.id).is_empty().then_some(topic.created);
         let summary = RestoredTopic {
             name: topic.name.to_string(),
             partitions: count,

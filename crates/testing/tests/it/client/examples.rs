@@ -17,7 +17,8 @@ struct Example {
 impl Example {
     fn start(cluster: &Cluster, name: &str, arguments: &[&str]) -> Self {
         let tests = std::env::current_exe().unwrap();
-        let program = tests.parent().unwrap().with_file_name("examples").join(name);
+        // Cargo puts test binaries in `PROFILE/build/PACKAGE/HASH/out`.
+        let program = tests.ancestors().nth(5).unwrap().join("examples").join(name);
         let log = NamedTempFile::new().unwrap();
         let process = Command::new(&program)
             .args(arguments)
