@@ -34,7 +34,7 @@ fi
 mapfile -t javascript < <(files_of '\.c?js$' '^#!.*node')
 if command -v npm > /dev/null; then
     npm install --prefix "$TARGET/eslint" --prefer-offline --no-audit --no-fund --silent \
-        eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1 typescript@7.1.2
+        eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 typescript@7.1.2
     NODE_PATH=$TARGET/eslint/node_modules "$TARGET/eslint/node_modules/.bin/eslint" \
         --config .ci/eslint.config.js --max-warnings 0 "${javascript[@]}"
     "$TARGET/eslint/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2022 \
@@ -46,11 +46,10 @@ fi
 # This checks layout and imports. tests/compat/install compiles with all of javac's warnings.
 mapfile -t java < <(files_of '\.java$' '^#!.*java')
 if command -v mvn > /dev/null; then
-    # The last version that runs on Java 17.
-    version=1.28.0
+    version=2.0.0
     formatter=$TARGET/java-format/google-java-format-$version-all-deps.jar
     [[ -f $formatter ]] || mvn --quiet --batch-mode \
-        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+        org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy \
         -Dartifact="com.google.googlejavaformat:google-java-format:$version:jar:all-deps" \
         -DoutputDirectory="$TARGET/java-format"
     java -XX:TieredStopAtLevel=1 -jar "$formatter" --aosp --dry-run --set-exit-if-changed "${java[@]}" || {
@@ -69,7 +68,7 @@ else
     skip "gofmt and go vet: Go is not installed"
 fi
 
-files_of '\.c$' '^#!.*tcc' | xargs cc -Wall -Wextra -Werror -fsyntax-only
+files_of '\.c$' '^#!.*tcc' | xargs cc -std=gnu23 -Wall -Wextra -Werror -fsyntax-only
 
 unchecked=$(files_of '\.(mjs|tsx?)$' '^#!.*(deno|ts-node)')
 if [[ -n $unchecked ]]; then

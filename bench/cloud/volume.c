@@ -27,7 +27,8 @@ static int64_t latency_us, iops, bytes_per_s;
 static struct pending {
     int64_t due;
     uint64_t unique, offset;
-    uint32_t size, is_write;
+    uint32_t size;
+    bool is_write;
 } pending[PENDING_MAX];
 
 static unsigned head, tail;
@@ -54,7 +55,7 @@ static struct fuse_attr attributes(uint64_t node) {
     return (struct fuse_attr){.ino = node, .mode = S_IFREG | 0600, .nlink = 1, .size = disk_bytes};
 }
 
-static void enqueue(uint64_t unique, uint64_t offset, uint32_t size, int is_write) {
+static void enqueue(uint64_t unique, uint64_t offset, uint32_t size, bool is_write) {
     static int64_t ops_free, bytes_free;
     int64_t at = now();
     ops_free = max(ops_free, at - BURST_NS) + 1000000000 / iops;
@@ -95,16 +96,16 @@ static void serve(struct fuse_in_header *in) {
     case FUSE_OPEN:
         return reply(in->unique, 0, &(struct fuse_open_out){0}, sizeof(struct fuse_open_out));
     case FUSE_READ:
-        return enqueue(in->unique, read->offset, read->size, 0);
+        return enqueue(in->unique, read->offset, read->size, false);
     case FUSE_WRITE:
         memcpy(disk + write->offset, write + 1, write->size);
-        return enqueue(in->unique, write->offset, write->size, 1);
+        return enqueue(in->unique, write->offset, write->size, true);
     case FUSE_FORGET:
     case FUSE_BATCH_FORGET:
     case FUSE_INTERRUPT:
         return;
     default:
-        return reply(in->unique, ENOSYS, NULL, 0);
+        return reply(in->unique, ENOSYS, nullptr, 0);
     }
 }
 

@@ -24,7 +24,7 @@ def volumes(data: Path, cache: Path) -> Iterator[None]:
     if os.geteuid() != 0 or not Path("/dev/fuse").exists():
         raise Missing("the model of a cloud volume needs root and /dev/fuse")
     program = cache / "bin" / "volume"
-    run_tool(["cc", "-O2", "-o", program, SOURCE], TOOL_WITHIN_S)
+    run_tool(["cc", "-std=gnu23", "-O2", "-o", program, SOURCE], TOOL_WITHIN_S)
     with ExitStack() as undo:
         for broker in range(1, BROKERS + 1):
             _mount(program, data / f"volume{broker}", data / f"broker{broker}", undo)

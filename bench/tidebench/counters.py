@@ -24,7 +24,7 @@ class Counters:
     read: int
 
     @staticmethod
-    def now(pids: list[int], data: Path) -> "Counters":
+    def now(pids: list[int], data: Path) -> Counters:
         """Reads the totals of the brokers `pids`, whose directories are in `data`."""
         # The fields after the first eight repeat parts of them.
         ticks = [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
@@ -32,7 +32,7 @@ class Counters:
         read = sum(map(int, re.findall(r"^rchar: (\d+)", io, re.MULTILINE)))
         return Counters(sum(ticks), ticks[3] + ticks[4], _written_bytes(data), read)
 
-    def since(self, before: "Counters", workload: Workload, records: int) -> dict[str, float]:
+    def since(self, before: Counters, workload: Workload, records: int) -> dict[str, float]:
         """The measures of a load that has handled `records` since `before`."""
         idle = (self.idle_ticks - before.idle_ticks) / max(1, self.ticks - before.ticks)
         found = {"idle_percent": 100 * idle}

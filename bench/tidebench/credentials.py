@@ -17,7 +17,7 @@ class Credentials:
     folder: Path
 
     @classmethod
-    def create(cls, folder: Path, brokers: int) -> "Credentials":
+    def create(cls, folder: Path, brokers: int) -> Credentials:
         """Writes new files."""
         folder.mkdir()
         credentials = cls(folder)

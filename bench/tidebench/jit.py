@@ -17,7 +17,7 @@ def compiler_seconds(pids: Iterable[int]) -> dict[int, float]:
             try:
                 if (thread / "comm").read_text().rstrip("\n").endswith(COMPILER_THREADS):
                     seconds[int(thread.name)] = cpu_seconds(f"{pid}/task/{thread.name}")
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue  # The thread has ended.
     return seconds
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from .processes import run_tool
 
-COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 FETCH_WITHIN_S = 900
 
 

@@ -53,7 +53,7 @@
         <dependency>
           <groupId>org.apache.pekko</groupId>
           <artifactId>pekko-connectors-kafka_2.13</artifactId>
-          <version>1.1.0</version>
+          <version>1.2.0</version>
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>

@@ -87,7 +87,7 @@
         <dependency>
           <groupId>io.debezium</groupId>
           <artifactId>debezium-connector-postgres</artifactId>
-          <version>3.7.1.Final</version>
+          <version>3.8.0.Final</version>
         </dependency>
       </dependencies>
     </profile>
@@ -97,12 +97,12 @@
         <dependency>
           <groupId>org.apache.spark</groupId>
           <artifactId>spark-sql_2.13</artifactId>
-          <version>4.2.1</version>
+          <version>4.3.0</version>
         </dependency>
         <dependency>
           <groupId>org.apache.spark</groupId>
           <artifactId>spark-sql-kafka-0-10_2.13</artifactId>
-          <version>4.2.1</version>
+          <version>4.3.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -113,7 +113,7 @@
           <dependency>
             <groupId>org.springframework.boot</groupId>
             <artifactId>spring-boot-dependencies</artifactId>
-            <version>4.0.10</version>
+            <version>4.2.1</version>
             <type>pom</type>
             <scope>import</scope>
           </dependency>
@@ -127,7 +127,7 @@
         <dependency>
           <groupId>org.springframework.cloud</groupId>
           <artifactId>spring-cloud-stream-binder-kafka</artifactId>
-          <version>5.0.5</version>
+          <version>5.1.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -136,8 +136,8 @@
       <dependencies>
         <dependency>
           <groupId>org.springframework.boot</groupId>
-          <artifactId>spring-boot-starter-amqp</artifactId>
-          <version>4.0.10</version>
+          <artifactId>spring-boot-starter-rabbitmq</artifactId>
+          <version>4.2.1</version>
         </dependency>
       </dependencies>
     </profile>

@@ -7,7 +7,7 @@ from ..workloads import PRODUCE_WORKLOADS, Workload
 from .base import BROKERS, Contender, PeerCluster, started
 
 SERVER = "github.com/nats-io/nats-server/v2"
-VERSION = "v2.15.2"
+VERSION = "v2.15.4"
 LOAD = Path(__file__).resolve().parents[2] / "peers" / "nats"
 BUILD_WITHIN_S = 900
 START_WITHIN_S = 30

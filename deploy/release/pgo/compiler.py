@@ -1,5 +1,7 @@
 """Compiles the binary twice: to record a profile of the training loads, and then with it."""
 
+from __future__ import annotations
+
 import os
 import re
 import shlex

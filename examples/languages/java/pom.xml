@@ -6,11 +6,11 @@
   <version>1</version>
 
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <grpc.version>1.75.0</grpc.version>
+    <grpc.version>1.86.0</grpc.version>
     <!-- Not newer than the protobuf-java that grpc-protobuf brings. -->
-    <protoc.version>3.25.8</protoc.version>
+    <protoc.version>3.25.9</protoc.version>
     <!-- `mvn -Dproto=DIR`: where tidelog/v1 lies. -->
     <proto>${project.basedir}/../../../proto</proto>
   </properties>
@@ -73,12 +73,12 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.14.0</version>
+        <version>3.16.0</version>
       </plugin>
       <plugin>
         <groupId>org.codehaus.mojo</groupId>
         <artifactId>exec-maven-plugin</artifactId>
-        <version>3.5.0</version>
+        <version>3.7.0</version>
         <configuration>
           <mainClass>Example</mainClass>
         </configuration>

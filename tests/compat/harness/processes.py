@@ -9,9 +9,8 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
-T = TypeVar("T")
 Command = Sequence[str | int | Path]
 
 # Deadlines only turn a hang into a failure, so they are generous.
@@ -38,7 +37,7 @@ def free_port() -> int:
     raise RuntimeError("no free port is left")
 
 
-def wait_until(condition: Callable[[], T | None], what: str, timeout: float = TIMEOUT_S) -> T:
+def wait_until[T](condition: Callable[[], T | None], what: str, timeout: float = TIMEOUT_S) -> T:
     """Polls `condition` until it returns a true value, and returns that value."""
     deadline = time.monotonic() + timeout
     pause = 0.005
@@ -122,7 +121,7 @@ class Process:
         self._child.stdin.write(f"{line}\n".encode())
         self._child.stdin.flush()
 
-    def wait_until(
+    def wait_until[T](
         self, condition: Callable[[], T | None], what: str, timeout: float = TIMEOUT_S
     ) -> T:
         """Like `wait_until`, but fails at once if the process exits first."""

@@ -14,11 +14,10 @@ final class Check {
 
     /** Makes an uncaught exception in any thread end the process with exit code 1. */
     static void exitOnFailure() {
-        Thread.setDefaultUncaughtExceptionHandler(
-                (thread, error) -> {
-                    error.printStackTrace();
-                    Runtime.getRuntime().halt(1);
-                });
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> {
+            error.printStackTrace();
+            Runtime.getRuntime().halt(1);
+        });
     }
 
     static void equal(Object expected, Object actual) {

@@ -28,7 +28,7 @@ PROTOS = {"Log": "log", "Queue": "queue", "QueueBackup": "queue", "Security": "s
 
 
 class User:
-    def __init__(self, broker: "Broker", name: str, token: str) -> None:
+    def __init__(self, broker: Broker, name: str, token: str) -> None:
         self.broker = broker
         self.name = name
         self.token = token
@@ -137,7 +137,7 @@ class Broker(Tidelog):
     def log_in(self, name: str) -> User:
         return User(self, name, self.admin.call("Security", "CreateToken", user=name).secret)
 
-    def mirror(self, source: "Broker", flags: str) -> None:
+    def mirror(self, source: Broker, flags: str) -> None:
         """Creates the mirror `primary`."""
         (self.folder / "sources/primary.toml").write_text(f"""\
 bootstrap = ["{source.address("kafka")}"]

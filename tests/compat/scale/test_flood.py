@@ -130,7 +130,7 @@ def test_all_connections_send_at_once(start, stack, report, protocol):
         try:
             await client.send(data)
             return "acked" if await client.is_acked() else "refused"
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             return "closed"
 
     async def flood():

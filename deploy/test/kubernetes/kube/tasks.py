@@ -6,9 +6,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
-from typing import TypeVar
 
-T = TypeVar("T")
 STARTED = time.monotonic()
 
 
@@ -46,7 +44,7 @@ def run(*command: object, stdin: str = "") -> str:
     return done.stdout
 
 
-def wait_until(
+def wait_until[T](
     what: str, condition: Callable[[], T | None], seconds: float = 300, interval: float = 0.5
 ) -> T:
     """Returns the first true value of `condition`, which is retried if it raises `Failure`."""

@@ -85,14 +85,13 @@ public class Billing {
         SimpleMessageListenerContainer container = new SimpleMessageListenerContainer(plain);
         container.setChannelTransacted(true);
         container.setQueueNames("payments");
-        container.setMessageListener(
-                payment -> {
-                    boolean isRetry = payment.getMessageProperties().isRedelivered();
-                    template.convertAndSend("receipts", isRetry ? "committed" : "rolled back");
-                    if (!isRetry) {
-                        throw new IllegalStateException("the first attempt fails");
-                    }
-                });
+        container.setMessageListener(payment -> {
+            boolean isRetry = payment.getMessageProperties().isRedelivered();
+            template.convertAndSend("receipts", isRetry ? "committed" : "rolled back");
+            if (!isRetry) {
+                throw new IllegalStateException("the first attempt fails");
+            }
+        });
         return container;
     }
 

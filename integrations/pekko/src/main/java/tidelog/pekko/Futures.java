@@ -12,14 +12,13 @@ final class Futures {
 
     static <T> Future<T> toScala(CompletableFuture<T> future) {
         var unwrapped = new CompletableFuture<T>();
-        future.whenComplete(
-                (value, failure) -> {
-                    if (failure == null) {
-                        unwrapped.complete(value);
-                    } else {
-                        unwrapped.completeExceptionally(unwrap(failure));
-                    }
-                });
+        future.whenComplete((value, failure) -> {
+            if (failure == null) {
+                unwrapped.complete(value);
+            } else {
+                unwrapped.completeExceptionally(unwrap(failure));
+            }
+        });
         return FutureConverters.asScala(unwrapped);
     }
 

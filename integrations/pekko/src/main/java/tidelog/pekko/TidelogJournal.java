@@ -94,11 +94,10 @@ public final class TidelogJournal extends AsyncWriteJournal {
         var keys = new Keys(persistenceId);
         return Futures.toScala(
                 state.get(keys.deletionMarker())
-                        .thenCompose(
-                                marker -> {
-                                    long first = Math.max(from, marker.getVersion() + 1);
-                                    return replay(new Replay(keys, first, to, callback), 0, max);
-                                }));
+                        .thenCompose(marker -> {
+                            long first = Math.max(from, marker.getVersion() + 1);
+                            return replay(new Replay(keys, first, to, callback), 0, max);
+                        }));
     }
 
     @Override
@@ -119,12 +118,11 @@ public final class TidelogJournal extends AsyncWriteJournal {
 
     private CompletableFuture<Void> append(String id, List<Key.KeyAppendRecord> records) {
         return journal.append(records)
-                .thenAccept(
-                        response -> {
-                            if (response.hasConflict()) {
-                                throw conflict(id, records.get(0), response.getConflict());
-                            }
-                        });
+                .thenAccept(response -> {
+                    if (response.hasConflict()) {
+                        throw conflict(id, records.get(0), response.getConflict());
+                    }
+                });
     }
 
     private static TidelogException conflict(

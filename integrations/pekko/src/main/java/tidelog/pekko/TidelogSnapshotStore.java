@@ -80,55 +80,51 @@ public final class TidelogSnapshotStore extends SnapshotStore {
         // The newest entry usually matches. Asking for more would make the broker skip over the
         // tombstones of all older snapshots.
         return findNewest(keys, criteria, ByteString.EMPTY, 1)
-                .thenCompose(
-                        newest ->
-                                newest.isPresent()
-                                        ? read(keys, criteria, newest.get(), attempt)
-                                        : completedFuture(Optional.empty()));
+                .thenCompose(newest ->
+                        newest.isPresent()
+                                ? read(keys, criteria, newest.get(), attempt)
+                                : completedFuture(Optional.empty()));
     }
 
     private CompletableFuture<Optional<Long>> findNewest(
             Keys keys, SnapshotSelectionCriteria criteria, ByteString cursor, int max) {
         return list(keys, criteria, cursor, max)
-                .thenCompose(
-                        page ->
-                                page.matches().isEmpty() && !page.next().isEmpty()
-                                        ? findNewest(keys, criteria, page.next(), PAGE_ENTRIES)
-                                        : completedFuture(page.matches().stream().findFirst()));
+                .thenCompose(page ->
+                        page.matches().isEmpty() && !page.next().isEmpty()
+                                ? findNewest(keys, criteria, page.next(), PAGE_ENTRIES)
+                                : completedFuture(page.matches().stream().findFirst()));
     }
 
     private CompletableFuture<Optional<SelectedSnapshot>> read(
             Keys keys, SnapshotSelectionCriteria criteria, long sequenceNr, int attempt) {
         return state.get(keys.snapshot(sequenceNr))
                 .thenApply(Key.KeyRecord::getRecord)
-                .thenCompose(
-                        record -> {
-                            if (record.hasValue()) {
-                                var found = codec.decodeSnapshot(keys, sequenceNr, record);
-                                if (matches(criteria, sequenceNr, found.metadata().timestamp())) {
-                                    return completedFuture(Optional.of(found));
-                                }
-                            }
-                            // The snapshot was deleted or replaced after the scan. Start again
-                            // from the top, because a newer snapshot may exist now.
-                            if (attempt == MAX_LOAD_ATTEMPTS) {
-                                throw new IllegalStateException(
-                                        "snapshot %d of \"%s\" does not match its list entry"
-                                                .formatted(sequenceNr, keys.persistenceId()));
-                            }
-                            return load(keys, criteria, attempt + 1);
-                        });
+                .thenCompose(record -> {
+                    if (record.hasValue()) {
+                        var found = codec.decodeSnapshot(keys, sequenceNr, record);
+                        if (matches(criteria, sequenceNr, found.metadata().timestamp())) {
+                            return completedFuture(Optional.of(found));
+                        }
+                    }
+                    // The snapshot was deleted or replaced after the scan. Start again
+                    // from the top, because a newer snapshot may exist now.
+                    if (attempt == MAX_LOAD_ATTEMPTS) {
+                        throw new IllegalStateException(
+                                "snapshot %d of \"%s\" does not match its list entry"
+                                        .formatted(sequenceNr, keys.persistenceId()));
+                    }
+                    return load(keys, criteria, attempt + 1);
+                });
     }
 
     private CompletableFuture<Void> deleteMatching(
             Keys keys, SnapshotSelectionCriteria criteria, ByteString cursor) {
         return list(keys, criteria, cursor, PAGE_ENTRIES)
                 .thenCompose(page -> delete(keys, page.matches()).thenApply(done -> page.next()))
-                .thenCompose(
-                        next ->
-                                next.isEmpty()
-                                        ? completedFuture(null)
-                                        : deleteMatching(keys, criteria, next));
+                .thenCompose(next ->
+                        next.isEmpty()
+                                ? completedFuture(null)
+                                : deleteMatching(keys, criteria, next));
     }
 
     private CompletableFuture<Void> delete(Keys keys, List<Long> sequenceNrs) {
