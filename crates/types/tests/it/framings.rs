@@ -156,9 +156,12 @@ fn a_zstd_window_that_stock_decoders_reject_is_rejected() {
 fn a_stored_lz4_batch_without_an_end_mark_stays_readable() {
     let samples = samples();
     let whole = build(&samples, Codec::Lz4, None);
-    let stored = sealed(whole[..whole.len() - 4].to_vec());
-    assert!(batch::validate(stored.clone(), &RULES).is_err());
-    assert_eq!(read(&stored, 1 << 20).unwrap().len(), samples.len());
+    for cut in 1..whole.len() - HEADER_BYTES {
+        let stored = sealed(whole[..whole.len() - cut].to_vec());
+        assert!(batch::validate(stored.clone(), &RULES).is_err(), "{cut}");
+        let records = read(&stored, 1 << 20).ok().map(|records| records.len());
+        assert_eq!(records, (cut <= 4).then_some(samples.len()), "{cut}");
+    }
 }
 
 /// Decodes one frame with the reference implementation.

@@ -5,8 +5,8 @@
 //!         (length u32 · block · [block checksum 4])* · end mark u32 = 0 · [content checksum 4]
 //! ```
 //! Numbers are little endian. This module reads the frames, and the library decodes their blocks.
-//! The library's own frame decoder tolerates a missing end mark. It also clears a buffer of the
-//! frame's block size, which Go's clients set to 4 MiB even for a batch of one record.
+//! The library's own frame decoder clears a buffer of the frame's block size, which Go's clients
+//! set to 4 MiB even for a batch of one record.
 
 use std::io::{self, Write};
 
@@ -53,7 +53,11 @@ pub(super) fn decompress(block: &[u8], output: &mut Output) -> io::Result<()> {
         Ok(frames) => frames.iter().try_for_each(|frame| frame.decode(output)),
         // The data is not a sequence of complete LZ4 frames. Older versions of Tidelog stored such
         // batches without validating them, so return whatever the LZ4 library can decode.
-        Err(_) => output.read_from(FrameDecoder::new(block)),
+        Err(_) => match output.read_from(FrameDecoder::new(block)) {
+            // The end mark may be missing. If records are missing too, parsing them fails.
+            Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+            read => read,
+        },
     }
 }
 
