@@ -27,7 +27,10 @@ pub struct UnitError {
 /// # Errors
 /// When the text is not a size, or does not fit 64 bits.
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
-    let size = unsigned(text).parse::<bytesize::ByteSize>().ok();
+    // `bytesize` allows only ASCII spaces before the unit, and would read "1.5" as one byte.
+    let plain = unsigned(text).replace(char::is_whitespace, " ");
+    let lacks_unit = plain.contains('.') && !plain.ends_with(char::is_alphabetic);
+    let size = plain.parse::<bytesize::ByteSize>().ok().filter(|_| !lacks_unit);
     // `bytesize` returns `u64::MAX` for a size that overflows, so reject that value.
     let bytes = size.map(|size| size.as_u64()).filter(|bytes| *bytes < u64::MAX);
     bytes.ok_or_else(|| UnitError { text: text.to_owned(), kind: "size", units: SIZE_UNITS })
@@ -85,12 +88,13 @@ mod tests {
             ("1TiB", 1 << 40),
             ("1.5GiB", 3 << 29),
             (" 64 mib ", 64 << 20),
+            ("64\u{a0}MiB", 64 << 20),
             ("512Mi", 512 << 20),
             ("+5KiB", 5 << 10),
         ] {
             assert_eq!(parse_size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "MiB", "-1", "1.5", "1,5GiB", "7d", "99999999999999GiB"] {
+        for text in ["", "MiB", "-1", "1.5", "1.", "1,5GiB", "7d", "99999999999999GiB"] {
             assert!(parse_size(text).unwrap_err().to_string().contains(SIZE_UNITS), "{text}");
         }
     }
