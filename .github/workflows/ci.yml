@@ -26,6 +26,10 @@ jobs:
           persist-credentials: false
       - name: Install Rust
         run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - name: Select a compiler that supports C23
+        run: |
+          sudo apt-get install --yes gcc-14
+          sudo update-alternatives --install /usr/bin/cc cc /usr/bin/gcc-14 100
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
