@@ -3,7 +3,7 @@
 /// How deeply the types of a schema, or the values of a payload, may nest.
 pub const DEPTH_MAX: usize = 64;
 
-/// How deeply .proto source may nest. `protoc` has the same limit.
+/// How deeply .proto source may nest. `protoc` allows one level less.
 pub(crate) const PROTO_DEPTH_MAX: usize = 32;
 
 /// How many declarations a .proto file may have. The compiler checks some of them pairwise.
