@@ -10,7 +10,9 @@
 const assert = require('node:assert');
 const { randomUUID } = require('node:crypto');
 const { readFileSync } = require('node:fs');
+const { isIP } = require('node:net');
 const { setTimeout: pause } = require('node:timers/promises');
+const { checkServerIdentity } = require('node:tls');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
 
@@ -54,14 +56,16 @@ class Refused extends Error {
 }
 
 // With a CA file, a channel uses TLS and sends the API token or OIDC token with every call.
-function channelCredentials() {
+function channelCredentials(host) {
   const { TIDELOG_TLS_CA: ca, TIDELOG_TOKEN: text, TIDELOG_TOKEN_FILE: file } = process.env;
   const token = (text || (file ? readFileSync(file, 'utf8') : '')).trim();
   if (!ca) {
     if (token) throw new Error('a token needs TLS: set TIDELOG_TLS_CA');
     return grpc.credentials.createInsecure();
   }
-  const tls = grpc.credentials.createSsl(readFileSync(ca));
+  const tls = grpc.credentials.createSsl(readFileSync(ca), null, null, {
+    checkServerIdentity: (_name, certificate) => checkServerIdentity(host, certificate),
+  });
   if (!token) return tls;
   const bearer = grpc.credentials.createFromMetadataGenerator((_call, done) => {
     const metadata = new grpc.Metadata();
@@ -71,11 +75,18 @@ function channelCredentials() {
   return grpc.credentials.combineChannelCredentials(tls, bearer);
 }
 
+// grpc-js sends the host as the TLS server name, and Node rejects an IP address there. Brokers ignore the
+// name, so send a placeholder. The credentials still verify the certificate against the real host.
+function connect(Service, broker) {
+  const host = broker.replace(/:\d+$/, '').replace(/^\[(.*)\]$/, '$1');
+  const placeholder = isIP(host) ? { 'grpc.ssl_target_name_override': 'tidelog.invalid' } : {};
+  return new Service(broker, channelCredentials(host), { ...OPTIONS, ...placeholder });
+}
+
 // Calls any broker: all of them take all calls made here, and pass on what is for a leader.
 class Cluster {
   constructor(brokers) {
     this.brokers = brokers;
-    this.credentials = channelCredentials();
     this.turn = 0;
     this.clients = new Map();
   }
@@ -84,7 +95,7 @@ class Cluster {
     const broker = this.brokers[turn % this.brokers.length];
     const name = `${Service.serviceName}@${broker}`;
     if (!this.clients.has(name)) {
-      this.clients.set(name, new Service(broker, this.credentials, OPTIONS));
+      this.clients.set(name, connect(Service, broker));
     }
     return this.clients.get(name);
   }
