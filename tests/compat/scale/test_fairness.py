@@ -216,16 +216,22 @@ def test_a_stuck_reader_does_not_shrink_or_stop_other_fetches(start, stack, clie
     for _ in range(250):
         stack.callback(open_fetch(hog).cancel)
     wait_until(lambda: cluster.metric("tidelog_fetched_bytes") > 16 << 20, "a full budget")
-    wait_until(
-        lambda: len(other.call(fetch("events", range(4), "other"))) > 2 << 20, "a full response"
-    )
+
+    def is_served():
+        return len(other.call(fetch("events", range(4), "other"))) > 2 << 20
+
+    def listed():
+        connections = cluster.cli.query("connection", "list", "hog")
+        return [(it["held_bytes"] > 16 << 20, it["open_calls"]) for it in connections]
+
+    wait_until(is_served, "a full response")
     assert_named(cluster, "limits.fetch_bytes")
-    # Its connection is closed only if the memory of all clients is low.
-    listed = [
-        (it["held_bytes"] > 16 << 20, it["open_calls"])
-        for it in cluster.cli.query("connection", "list", "hog")
-    ]
-    assert listed == ([(True, 250)] if client_bytes == "2GiB" else [])
+    # Its connection is closed only once another client lacks memory. The first response may have
+    # been sent before that.
+    if client_bytes == "2GiB":
+        assert listed() == [(True, 250)]
+    else:
+        wait_until(lambda: is_served() and listed() == [], "the stuck connection to be closed")
 
 
 def test_frozen_amqp_consumers_cost_other_clients_no_connection(start, stack):
