@@ -78,7 +78,9 @@ def test_records_that_another_replica_has_are_not_given_up(new_site, directory):
             for file in sorted((site._data_dir(broker) / f"{topic_id}-0").glob("*.log"))[:-1]:
                 file.unlink()
             site.start(broker)
-        directory.files(topic_id, "data")[0].unlink()
+        uploaded = directory.files(topic_id, "data")[0]
+        intact = uploaded.read_bytes()
+        uploaded.unlink()
         wait_until(lambda: site.cli.succeeds("remote", "status", topic), "a quorum")
         status = site.wait_for(topic, lambda it: it["problem"])
         assert status["remote"]["end"] < status["local"]["start"]
@@ -87,8 +89,10 @@ def test_records_that_another_replica_has_are_not_given_up(new_site, directory):
             error = site.cli.error("remote", "check", topic, "--repair", flag, "-y")
             assert "another replica may have them" in error
 
+        # Replicas restore only the records that are not uploaded, and any of them may lead.
+        uploaded.write_bytes(intact)
         site.start(3)
-        site.wait_for(topic, lambda it: it["local"]["start"] == 0)
+        site.wait_for(topic, lambda it: it["local"]["start"] <= it["remote"]["end"])
         assert site.check(topic, "--repair")["problems"] == []
         site.configure(topic, {"remote.log.copy.disable": "false", "local.retention.bytes": 1})
         site.wait_for_eviction(topic, 250)
