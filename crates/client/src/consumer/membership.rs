@@ -5,14 +5,14 @@
 //! releases and takes over partitions while heartbeats continue. It also runs auto commits, and
 //! enforces the processing deadline.
 
-use std::future::pending;
+use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_types::ErrorCode;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tracing::{debug, info};
 
 use super::core::{Core, Member};
@@ -26,6 +26,9 @@ use crate::monitor::{EventKind, chain};
 
 /// How often the processing deadline is checked, per length of the deadline.
 const CHECKS_PER_DEADLINE: u32 = 8;
+
+/// How long a closing consumer waits for the response to its join.
+const JOIN_WAIT: Duration = Duration::from_secs(1);
 
 /// A change of the owned partitions that is under way.
 type Work = BoxFuture<'static, Result<Step, ConsumeError>>;
@@ -94,7 +97,17 @@ impl<'a> Membership<'a> {
             }
             tokio::select! {
                 biased;
-                _ = &mut *self.closing, if !self.is_closing => self.is_closing = true,
+                _ = &mut *self.closing, if !self.is_closing => {
+                    self.is_closing = true;
+                    // The request to leave could overtake a join that is in flight. The member would
+                    // then keep its partitions until its session expires.
+                    let wait = JOIN_WAIT + core.cluster.slack();
+                    if !self.heartbeater.has_joined()
+                        && let Ok(response) = timeout(wait, &mut heartbeat).await
+                    {
+                        heartbeat = ready(response).boxed();
+                    }
+                }
                 response = &mut heartbeat => {
                     if let Some(end) = self.on_response(response) {
                         return end;

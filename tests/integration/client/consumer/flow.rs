@@ -385,6 +385,17 @@ async fn a_consumer_closed_during_its_join_still_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn leaving_does_not_overtake_a_slow_join() {
+    let cluster = cluster(1, 1, 1);
+    cluster.world.change(|state| state.group(GROUP).delay = Some(Duration::from_millis(100)));
+    let consumer = builder(&cluster).await.build().await.unwrap();
+    group_is(&cluster, |group| group.delay.is_none()).await;
+    timeout(TIMEOUT, consumer.close()).await.unwrap().unwrap();
+    group_is(&cluster, |group| group.heartbeats > 0).await;
+    assert!(cluster.world.state().group(GROUP).members.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn seeking_to_the_end_does_not_commit_the_end_for_a_new_group() {
     let cluster = cluster(1, 1, 9);
     let busy = Arc::new(Busy::default());

@@ -33,6 +33,8 @@ pub(crate) struct Group {
     pub(crate) outdated: VecDeque<v1::HeartbeatResponse>,
     /// The error for the next join.
     pub(crate) reject_join: Option<ErrorCode>,
+    /// Delays the next heartbeat. Like a proposal, it then takes effect even if its call was cancelled.
+    pub(crate) delay: Option<Duration>,
     /// Whether heartbeats take effect but get no response.
     pub(crate) mute: bool,
     /// The number of heartbeats received.

@@ -65,7 +65,17 @@ impl GroupService for Broker {
     ) -> Result<Response<v1::HeartbeatResponse>, Status> {
         let request = request.into_inner();
         self.world.thaw(self.id).await;
-        self.world.change(|state| beat(state, &request))?;
+        if let Some(delay) = self.world.change(|state| state.group(&request.group_id).delay.take())
+        {
+            let (world, request) = (self.world.clone(), request.clone());
+            let delayed = tokio::spawn(async move {
+                tokio::time::sleep(delay).await;
+                world.change(|state| beat(state, &request))
+            });
+            delayed.await.unwrap()?;
+        } else {
+            self.world.change(|state| beat(state, &request))?;
+        }
         self.world.wait(|state| !state.groups[&request.group_id].mute).await;
         let news = |state: &State| match respond(state, &request) {
             Ok(response) => {
