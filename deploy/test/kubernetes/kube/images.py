@@ -27,6 +27,12 @@ def build(project: Path, binary: Path, root: Path) -> None:
     run(project / "deploy/docker/build-image", "--binary", binary, "--root", root)
 
 
+def index_libraries(root: Path) -> None:
+    """Lets the loader find libraries that an old `build-image` put outside its default folders."""
+    folders = {f"/{library.parent.relative_to(root)}" for library in root.rglob("lib*.so.*")}
+    run("ldconfig", "-r", root, *sorted(folders))
+
+
 def load(project: Path, root: Path) -> Image:
     text = (project / "deploy/docker/Dockerfile").read_text().replace("\\\n", " ")
     lines = dict(re.findall(r"^([A-Z]+) +(.*)$", text, re.MULTILINE))

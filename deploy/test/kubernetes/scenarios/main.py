@@ -103,6 +103,7 @@ def prepare(work: Path, arguments: argparse.Namespace) -> None:
     if "upgrade" in arguments.scenarios:
         unpack(RELEASED, released)
         images.build(released.sources, arguments.released_binary.resolve(), released.image)
+        images.index_libraries(released.image)
 
 
 def run_isolated(name: str, work: Path, arguments: argparse.Namespace) -> bool:
