@@ -56,6 +56,8 @@ pub(super) struct Appends<'s, S> {
     outstanding: VecDeque<Position>,
     /// The rest of a request with committed entries, which waits for the link's window.
     backlog: Option<AppendEntriesRequest<TypeConfig>>,
+    /// Whether the backlog also waits for the response to an empty request, see [`Self::probe`].
+    is_probing: bool,
     response_timeout: Duration,
     /// The position of the last entry that was sent. After a request without entries, this is that
     /// request's `prevLogIndex` and `prevLogTerm`.
@@ -90,6 +92,7 @@ where
             stream: None,
             outstanding: VecDeque::new(),
             backlog: None,
+            is_probing: false,
             response_timeout: response_timeout.max(TIMEOUT_MIN),
             sent: None,
             sent_at: Instant::now(),
@@ -122,7 +125,8 @@ where
             self.link.wait_until_alive().await?;
         }
         loop {
-            let open = self.input.is_some() && self.outstanding.len() < STREAM_WINDOW;
+            let has_room = self.outstanding.len() < STREAM_WINDOW && !self.is_probing;
+            let open = self.input.is_some() && has_room;
             let oldest = self.outstanding.front().copied();
             let waiting = oldest.is_some();
             if !open && !waiting {
@@ -170,6 +174,12 @@ where
                 response = response_arrives => {
                     let response = response?;
                     self.record_response();
+                    let is_success = matches!(response.body, Some(ResponseBody::Append(_)));
+                    // A success would reset openraft's backoff, although the follower may still
+                    // refuse entries.
+                    if std::mem::take(&mut self.is_probing) && is_success {
+                        continue;
+                    }
                     if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last), has_readers })) = &response.body {
                         self.has_readers = *has_readers;
                         link.record_ack(wire::position_in(*last));
@@ -231,8 +241,19 @@ where
         if self.stream()?.session().window.admits_now(bytes) {
             return self.send(request, Urgency::CatchUp).await;
         }
+        if self.sent.is_none() {
+            self.probe(&request).await?;
+        }
         self.backlog = Some(request);
         Ok(())
+    }
+
+    /// Starts the stream with `request` without its entries. A broker that has just returned may not
+    /// have opened the replica yet. Entries that it rejects would fill a slow link, and delay the
+    /// metadata that tells it about the replica.
+    async fn probe(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), RpcError> {
+        self.is_probing = true;
+        self.send(AppendEntriesRequest { entries: Vec::new(), ..*request }, Urgency::Live).await
     }
 
     /// Sends the first entries of the backlog. openraft takes each response as progress.
