@@ -56,8 +56,8 @@ pub(super) struct Appends<'s, S> {
     outstanding: VecDeque<Position>,
     /// The rest of a request with committed entries, which waits for the link's window.
     backlog: Option<AppendEntriesRequest<TypeConfig>>,
-    /// Whether the backlog also waits for the response to an empty request, see [`Self::probe`].
-    is_probing: bool,
+    /// Whether the request of [`Self::check_replica`] awaits its response. No entries are sent until then.
+    is_checking_replica: bool,
     response_timeout: Duration,
     /// The position of the last entry that was sent. After a request without entries, this is that
     /// request's `prevLogIndex` and `prevLogTerm`.
@@ -92,7 +92,7 @@ where
             stream: None,
             outstanding: VecDeque::new(),
             backlog: None,
-            is_probing: false,
+            is_checking_replica: false,
             response_timeout: response_timeout.max(TIMEOUT_MIN),
             sent: None,
             sent_at: Instant::now(),
@@ -125,7 +125,7 @@ where
             self.link.wait_until_alive().await?;
         }
         loop {
-            let has_room = self.outstanding.len() < STREAM_WINDOW && !self.is_probing;
+            let has_room = self.outstanding.len() < STREAM_WINDOW && !self.is_checking_replica;
             let open = self.input.is_some() && has_room;
             let oldest = self.outstanding.front().copied();
             let waiting = oldest.is_some();
@@ -175,9 +175,9 @@ where
                     let response = response?;
                     self.record_response();
                     let is_success = matches!(response.body, Some(ResponseBody::Append(_)));
-                    // A success would reset openraft's backoff, although the follower may still
-                    // refuse entries.
-                    if std::mem::take(&mut self.is_probing) && is_success {
+                    // Hide a successful check from openraft. It would reset its retry backoff, although
+                    // a follower with a full disk passes the check and then rejects the entries.
+                    if std::mem::take(&mut self.is_checking_replica) && is_success {
                         continue;
                     }
                     if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last), has_readers })) = &response.body {
@@ -242,17 +242,21 @@ where
             return self.send(request, Urgency::CatchUp).await;
         }
         if self.sent.is_none() {
-            self.probe(&request).await?;
+            self.check_replica(&request).await?;
         }
         self.backlog = Some(request);
         Ok(())
     }
 
-    /// Starts the stream with `request` without its entries. A broker that has just returned may not
-    /// have opened the replica yet. Entries that it rejects would fill a slow link, and delay the
-    /// metadata that tells it about the replica.
-    async fn probe(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), RpcError> {
-        self.is_probing = true;
+    /// Checks that the follower has the replica open, by sending `request` without its entries.
+    ///
+    /// A broker that has just restarted may not know the topic yet, and rejects its entries. The
+    /// leader's retries would fill a slow link, and delay the metadata that announces the topic.
+    async fn check_replica(
+        &mut self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), RpcError> {
+        self.is_checking_replica = true;
         self.send(AppendEntriesRequest { entries: Vec::new(), ..*request }, Urgency::Live).await
     }
 
