@@ -582,6 +582,14 @@ impl Cluster {
         self.open(id, Bootstrap::Over).await;
     }
 
+    /// Restarts a node with its existing data, and runs `meanwhile` before it opens its replica.
+    pub(crate) async fn restart_in_steps(&mut self, id: NodeId, meanwhile: impl AsyncFnOnce()) {
+        let (node, server) = self.open_node(id).await;
+        meanwhile().await;
+        let partition = self.open_partition(&node, Bootstrap::Over).await.unwrap();
+        self.running.insert(id, Running { node, partition, server });
+    }
+
     /// Restarts a node with its existing data. Fails if its replica is quarantined.
     pub(crate) async fn try_restart(&mut self, id: NodeId) -> Result<(), Error> {
         let (node, server) = self.open_node(id).await;

@@ -2,6 +2,7 @@
 
 mod address_change;
 mod bootstrap;
+mod catch_up;
 mod cluster;
 mod coordinators;
 mod hazards;
