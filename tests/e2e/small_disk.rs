@@ -20,10 +20,14 @@ impl SmallDisk {
         Self(path.to_owned())
     }
 
+    pub(crate) fn free_bytes(&self) -> u64 {
+        let space = rustix::fs::statvfs(&self.0).unwrap();
+        space.f_bavail * space.f_frsize
+    }
+
     /// Fills the filesystem until `left` bytes are free.
     pub(crate) fn fill_but(&self, left: u64) {
-        let space = rustix::fs::statvfs(&self.0).unwrap();
-        let taken = (space.f_bavail * space.f_frsize).saturating_sub(left);
+        let taken = self.free_bytes().saturating_sub(left);
         fs::write(self.filler(), vec![0; taken as usize]).unwrap();
     }
 

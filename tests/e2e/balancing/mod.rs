@@ -21,15 +21,15 @@ fn tidelog(stage: &Stage, line: &str) -> Ended {
 fn fill(stage: &Stage, topic: &str, partitions: usize, mib: usize) {
     tidelog(stage, &format!("topic create {topic} -p {partitions} -c segment.bytes=1MiB"))
         .succeeded();
-    write(stage, topic, partitions, mib);
+    write(stage, topic, partitions, mib * 1024);
 }
 
-/// Adds `mib` MiB to each partition.
-fn write(stage: &Stage, topic: &str, partitions: usize, mib: usize) {
+/// Adds `kib` KiB to each partition, in records of about 64 KiB.
+fn write(stage: &Stage, topic: &str, partitions: usize, kib: usize) {
     let value = "x".repeat(65_400);
     let line =
         |number| format!("{{\"partition\":{},\"value\":\"{value}\"}}\n", number % partitions);
-    let input = String::from_iter((0..partitions * mib * 16).map(line));
+    let input = String::from_iter((0..partitions * kib / 64).map(line));
     let list = stage.cluster.bootstrap().join(",");
     run_with(&["produce", topic, "--json", "-b", &list], input.as_bytes()).succeeded();
 }
@@ -148,7 +148,7 @@ async fn a_partition_at_its_size_limit_refuses_records_and_deletes_none() {
     // The default segment is larger than the limit.
     tidelog(&stage, "queue create jobs").succeeded();
     tidelog(&stage, "topic config jobs --set partition.max.bytes=-1").succeeded();
-    write(&stage, "jobs", 1, 3);
+    write(&stage, "jobs", 1, 3 * 1024);
     tidelog(&stage, "topic config jobs --delete partition.max.bytes").succeeded();
     let send = || run(&["queue", "send", "jobs", "x", "-b", &list]);
     until("the queue is full", async || send().stderr.contains("reached partition.max.bytes"))

@@ -33,6 +33,12 @@ fn health(stage: &Stage) -> Value {
     report["item"].clone()
 }
 
+/// Whether all replicas of a partition have stored the leader's whole log.
+fn is_replicated(stage: &Stage, partition: &str) -> bool {
+    let raft_group = tidelog(stage, &format!("partition raft {partition}")).item();
+    raft_group["replicas"].as_array().unwrap().iter().all(|replica| replica["lag_entries"] == 0)
+}
+
 /// Waits until `holds`, with every partition online and no copy in progress. No disk may fill meanwhile.
 async fn settle(stage: &Stage, what: &str, holds: impl Fn() -> bool) {
     until(what, async || {
@@ -88,11 +94,16 @@ async fn a_cluster_grows_heals_and_shrinks_by_itself() {
     settle(&stage, "the rack has caught up", || health(&stage)["under_replicated_count"] == 0)
         .await;
 
-    // Broker 4's half of the topic is larger than its disk.
-    for _ in 0..10 {
-        write(&stage, "clicks", 12, 1);
-        let has_room =
-            || of_brokers(&stage, "disk_free_bytes")[3].as_u64() > Some((64 << 20) * 15 / 100);
+    // Broker 4's half of the topic is larger than its disk. Each burst adds 3 MiB there, which fits
+    // into the 5.6 MiB between the high mark and `storage.free_min`.
+    for _ in 0..20 {
+        write(&stage, "clicks", 12, 512);
+        for partition in 0..12 {
+            let name = format!("clicks/{partition}");
+            until("every replica has the burst", async || is_replicated(&stage, &name)).await;
+        }
+        // Measure the disk itself: the free space that brokers report can predate the burst.
+        let has_room = || disks[3].free_bytes() > (64 << 20) * 15 / 100;
         settle(&stage, "the small disk has room", has_room).await;
     }
     acks_go_on(&load, 20).await;
