@@ -19,6 +19,7 @@ mod reconfigure;
 mod recycling;
 mod repair;
 mod replaced;
+mod retention_pause;
 mod slow_connections;
 mod small_disks;
 mod stale_acks;

@@ -73,6 +73,9 @@ pub struct Partition {
     /// The wall-clock time of the last retention check. `None` if this replica was not the leader,
     /// or its clock had jumped ahead and so could not be used to expire records.
     pub(crate) cleaned_at: Arc<Mutex<Option<Timestamp>>>,
+    /// Held while a retention command for a partition with queues is in flight, and by
+    /// [`Partition::pause_retention`].
+    pub(crate) retention_turn: Arc<tokio::sync::Mutex<()>>,
     pub(crate) suspects: mpsc::Sender<Suspect>,
     pub(crate) space: watch::Receiver<DiskSpace>,
     /// The cache budget that all of the node's logs share.

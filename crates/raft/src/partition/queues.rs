@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use tidelog_state::queue::{Command, TableChange, Tables};
 use tidelog_types::Offset;
+use tokio::sync::OwnedMutexGuard;
 
 use super::Partition;
 use super::sequencing::requests::ProposeError;
@@ -42,6 +43,14 @@ impl Partition {
         self.replicate(Command::Change { revision, changes }.encode()).await
     }
 
+    /// Waits until retention's last command has a result, and lets it propose no other until the guard
+    /// is dropped. A queue needs this to make a finished record unfinished again: retention spares the
+    /// record only once that change is in the log.
+    #[doc(hidden)]
+    pub async fn pause_retention(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.retention_turn).lock_owned().await
+    }
+
     /// Advances the log start offset to `to` for retention, but keeps the records that a queue
     /// retains.
     pub(super) async fn trim_finished(
@@ -60,7 +69,14 @@ impl Partition {
         } else if !has_queues {
             return self.trim(to).await;
         }
-        // The state machine applies the limit, because a queue may move back before it does.
-        self.replicate(Command::Retain { to }.encode()).await
+        let Ok(turn) = Arc::clone(&self.retention_turn).try_lock_owned() else { return Ok(()) };
+        // The command can still commit after the caller has timed out, so a task keeps the turn.
+        let partition = self.clone();
+        let retained = tokio::spawn(async move {
+            let _turn = turn;
+            // The state machine applies the limit, because a queue may move back before it does.
+            partition.replicate(Command::Retain { to }.encode()).await
+        });
+        retained.await.unwrap_or(Err(ProposeError::NotLeader { hint: None }))
     }
 }

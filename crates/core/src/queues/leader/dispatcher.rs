@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 
+use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_raft::Leadership;
 use tidelog_state::queue::{
     Backlog, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Table, TableChange,
 };
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, FeatureLevel, LogPosition};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
@@ -54,6 +55,9 @@ struct Dispatcher {
     dead_letters: JoinSet<Written>,
     /// The new queues whose start could not be read from the log, and when to try again.
     unopened: BTreeMap<QueueId, (Error, Instant)>,
+    /// Held from a round's first redrive until its commit. If retention deleted a record before its
+    /// revival was committed, a new leader would count it as dropped, although its dead letter remains.
+    retention_pause: Option<OwnedMutexGuard<()>>,
 }
 
 pub(super) async fn run(cx: Context, mut jobs: mpsc::Receiver<Job>) {
@@ -90,6 +94,7 @@ async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error>
         removed,
         followed: None,
         unopened: BTreeMap::new(),
+        retention_pause: None,
         may_have_histories: false,
         has_histories,
         responses,
@@ -157,6 +162,7 @@ impl Dispatcher {
             queue.run_round(&self.cx, &mut self.responses).await;
         }
         self.commit().await?;
+        self.retention_pause = None;
         for queue in self.queues.values_mut().filter(|queue| !queue.is_standby) {
             queue.consumers.delete_if_unused(&self.cx, &queue.backlog);
         }
@@ -176,6 +182,9 @@ impl Dispatcher {
     async fn handle(&mut self, job: Job) -> Result<(), Error> {
         if !self.queues.contains_key(&job.queue) {
             self.follow_metadata().await?;
+        }
+        if matches!(job.operation, Operation::Revive(_)) && self.retention_pause.is_none() {
+            self.retention_pause = Some(self.cx.partition.pause_retention().await);
         }
         match self.queues.get_mut(&job.queue) {
             Some(queue) => {

@@ -248,7 +248,7 @@ impl ActiveQueue {
         Ok(revived)
     }
 
-    /// Takes back this round's revivals of records that retention has deleted meanwhile. The redrive
+    /// Takes back this round's revivals of records that a trim has deleted meanwhile. The redrive
     /// then sends their dead letters, so they must not count as dropped.
     pub(super) fn undo_revivals(&mut self, log_start: Offset) {
         for offset in self.dying.revived.extract_if(.., |offset| *offset < log_start) {
