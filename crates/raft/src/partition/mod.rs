@@ -74,7 +74,8 @@ pub struct Partition {
     /// or its clock had jumped ahead and so could not be used to expire records.
     pub(crate) cleaned_at: Arc<Mutex<Option<Timestamp>>>,
     /// Held while a retention command for a partition with queues is in flight, and by
-    /// [`Partition::pause_retention`].
+    /// [`Partition::pause_retention`]. It guards no data. It is held across `.await` because it orders
+    /// two log commands: retention's and a redrive's.
     pub(crate) retention_turn: Arc<tokio::sync::Mutex<()>>,
     pub(crate) suspects: mpsc::Sender<Suspect>,
     pub(crate) space: watch::Receiver<DiskSpace>,

@@ -77,6 +77,11 @@ impl Partition {
             // The state machine applies the limit, because a queue may move back before it does.
             partition.replicate(Command::Retain { to }.encode()).await
         });
-        retained.await.unwrap_or(Err(ProposeError::NotLeader { hint: None }))
+        match retained.await {
+            Ok(result) => result,
+            // The runtime is shutting down.
+            Err(err) if err.is_cancelled() => Err(ProposeError::NotLeader { hint: None }),
+            Err(err) => std::panic::resume_unwind(err.into_panic()),
+        }
     }
 }

@@ -55,8 +55,9 @@ struct Dispatcher {
     dead_letters: JoinSet<Written>,
     /// The new queues whose start could not be read from the log, and when to try again.
     unopened: BTreeMap<QueueId, (Error, Instant)>,
-    /// Held from a round's first redrive until its commit. If retention deleted a record before its
-    /// revival was committed, a new leader would count it as dropped, although its dead letter remains.
+    /// Held from a round's first redrive until its commit. A redrive makes the original record
+    /// unfinished again. If retention deleted the record before that was committed, a new leader would
+    /// count it as dropped, although its dead letter remains.
     retention_pause: Option<OwnedMutexGuard<()>>,
 }
 

@@ -248,15 +248,15 @@ impl ActiveQueue {
         Ok(revived)
     }
 
-    /// Takes back this round's revivals of records that a trim has deleted meanwhile. The redrive
-    /// then sends their dead letters, so they must not count as dropped.
+    /// Finishes the records that a redrive made unfinished again in this round, if a trim has deleted
+    /// them meanwhile. The redrive then sends their dead letters, so they must not count as dropped.
     pub(super) fn undo_revivals(&mut self, log_start: Offset) {
         for offset in self.dying.revived.extract_if(.., |offset| *offset < log_start) {
             self.backlog.finish(offset);
         }
     }
 
-    /// Ends the round's revivals. Once they are committed, retention spares their records.
+    /// Ends the round's redrives. Once they are committed, retention spares their original records.
     pub(super) fn confirm_revivals(&mut self, log_start: Offset) {
         self.undo_revivals(log_start);
         self.dying.revived.clear();
