@@ -342,9 +342,21 @@ impl Cluster {
 
     /// Starts a node, with `bootstrap` as its part in the partition's bootstrap.
     pub(crate) async fn open(&mut self, id: NodeId, bootstrap: Bootstrap) {
+        self.try_open(id, bootstrap, async || {}).await.unwrap();
+    }
+
+    /// Starts a node, runs `meanwhile`, and then opens the node's replica.
+    async fn try_open(
+        &mut self,
+        id: NodeId,
+        bootstrap: Bootstrap,
+        meanwhile: impl AsyncFnOnce(),
+    ) -> Result<(), Error> {
         let (node, server) = self.open_node(id).await;
-        let partition = self.open_partition(&node, bootstrap).await.unwrap();
+        meanwhile().await;
+        let partition = self.open_partition(&node, bootstrap).await?;
         self.running.insert(id, Running { node, partition, server });
+        Ok(())
     }
 
     /// Restarts a node whose replica is corrupt, checks that it is quarantined, then repairs and
@@ -584,18 +596,12 @@ impl Cluster {
 
     /// Restarts a node with its existing data, and runs `meanwhile` before it opens its replica.
     pub(crate) async fn restart_in_steps(&mut self, id: NodeId, meanwhile: impl AsyncFnOnce()) {
-        let (node, server) = self.open_node(id).await;
-        meanwhile().await;
-        let partition = self.open_partition(&node, Bootstrap::Over).await.unwrap();
-        self.running.insert(id, Running { node, partition, server });
+        self.try_open(id, Bootstrap::Over, meanwhile).await.unwrap();
     }
 
     /// Restarts a node with its existing data. Fails if its replica is quarantined.
     pub(crate) async fn try_restart(&mut self, id: NodeId) -> Result<(), Error> {
-        let (node, server) = self.open_node(id).await;
-        let partition = self.open_partition(&node, Bootstrap::Over).await?;
-        self.running.insert(id, Running { node, partition, server });
-        Ok(())
+        self.try_open(id, Bootstrap::Over, async || {}).await
     }
 
     /// Restarts a node with its existing data, at an address that its peers don't know.
