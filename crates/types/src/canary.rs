@@ -127,7 +127,8 @@ pub enum Canary {
     AbsentReplicaConfirms,
     /// A leader serves a read because of earlier coalesced heartbeats, without asking its quorum.
     ReadTrustsHeartbeats,
-    /// A follower installs a compacted partition's snapshot without copying its records.
+    /// A follower installs a compacted partition's snapshot without copying its records, and does not
+    /// notice that they are missing.
     SnapshotWithoutRecords,
     /// A replica takes the loss of its oldest segments for retention.
     LogStartTrusted,

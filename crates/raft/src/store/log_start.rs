@@ -23,7 +23,9 @@ pub(crate) struct Bounds {
 impl Bounds {
     /// Fails if a log or a snapshot that starts at `first` lacks required records.
     pub(crate) fn check(self, first: Offset) -> Result<(), Missing> {
-        if first <= self.required || canary!(LogStartTrusted) {
+        // This check would hide `SnapshotWithoutRecords`: the replica would restore the records.
+        let is_skipped = canary!(LogStartTrusted) || canary!(SnapshotWithoutRecords);
+        if first <= self.required || is_skipped {
             return Ok(());
         }
         Err(Missing { start: self.required, end: first })
