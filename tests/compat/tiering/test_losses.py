@@ -121,11 +121,20 @@ def test_an_earlier_deleted_topic_is_restored_with_its_expired_records(site):
 
 
 @pytest.mark.slow
-def test_a_queue_does_not_look_empty_during_an_outage(new_site, directory, tmp_path):
+@pytest.mark.parametrize("partitions", [1, 2])
+@pytest.mark.parametrize("is_released", [False, True])
+def test_a_queue_does_not_look_empty_during_an_outage(
+    new_site, directory, tmp_path, partitions, is_released
+):
+    """The leader knows that a released record is ready without reading it."""
     with new_site(directory, size=1) as site:
         topic = site.evicted_topic()
         site.cli.run("queue", "create", "work", "--topic", topic)
         site.cli.run("queue", "seek", "work", "--to", 0, "-y")
+        if partitions > 1:
+            site.cli.run("topic", "add-partitions", topic, "--total", partitions, "-y")
+        if is_released:
+            site.cli.run("queue", "receive", "work", "--wait", "20s", "--then", "release")
         directory.folder.rename(tmp_path / "away")
         try:
             site.restart(1)

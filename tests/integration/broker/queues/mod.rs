@@ -1,6 +1,7 @@
 //! Queues over raw connections. `tests/compat` tests AMQP and SQS with other projects' clients.
 
 pub(crate) mod amqp_client;
+mod missed_probes;
 mod redrive;
 mod shared_writes;
 pub(crate) mod sqs_client;

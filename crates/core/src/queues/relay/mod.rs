@@ -20,7 +20,7 @@ use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{
     DispatchRequest, DispatchResponse, InspectOperation, LeaseOperation, QueuePartition,
 };
-use tidelog_types::{BrokerId, ErrorCode, PartitionId, RaftGroupId};
+use tidelog_types::{ErrorCode, PartitionId, RaftGroupId};
 use tokio::time::{Instant, timeout};
 
 use super::{Queue, deleted, leader};
@@ -172,8 +172,9 @@ impl Target {
             && !crate::partition::is_at_size_limit(error)
     }
 
-    fn leader(&self) -> Option<BrokerId> {
-        self.cluster.leader_of(self.group()).map(|(leader, _)| leader.broker)
+    fn has_live_leader(&self) -> bool {
+        let leader = self.cluster.leader_of(self.group());
+        leader.is_some_and(|(leader, _)| self.cluster.live_brokers().contains(&leader.broker))
     }
 
     fn exists(&self) -> bool {

@@ -1,5 +1,6 @@
 //! Leases records from whichever partition has some.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,10 @@ const RESPONSE_BYTES_MIN: usize = 16 << 10;
 
 /// How long a call waits for one partition while others may have records.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a call waits before it asks a partition again whose lease has failed. That partition may
+/// report its records again at once, which would starve the others and spin the CPU.
+const FAILED_LEASE_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a call continues after its topic has got more partitions. A lease that is being
 /// committed should arrive: if it were returned, later records could overtake its records.
@@ -60,24 +65,33 @@ pub(crate) async fn receive(
 ) -> Result<Option<(usize, Vec<QueueDelivery>)>, Error> {
     let until = Instant::now() + options.wait;
     let found = |index, leased: Vec<QueueDelivery>| (!leased.is_empty()).then_some((index, leased));
-    let mut index = match targets {
+    let guess = match targets {
         [] => return Ok(None),
         [only] => return Ok(found(0, lease(only, options, until + limits::QUEUE_TIMEOUT).await?)),
         // Start at random, or the nearest leader would always win and the others would starve.
         [any, ..] => ((any.core.env.node.entropy)() % targets.len() as u64) as usize,
     };
     let at_once = ReceiveOptions { wait: Duration::ZERO, ..options };
+    // Skip the guess if its leader seems dead. Never skip a partition that has just reported records:
+    // its leader responds to calls, even if it misses its probes.
+    let mut next = targets[guess].has_live_leader().then_some(guess);
+    let (mut failed, mut outcome) = (BTreeSet::new(), Ok(None));
     loop {
-        let target = &targets[index];
-        if target.leader().is_some_and(|leader| target.cluster.live_brokers().contains(&leader)) {
-            let leased = lease(target, at_once, Instant::now() + PARTITION_TIMEOUT).await;
-            if let Some(found) = found(index, leased.unwrap_or_default()) {
-                return Ok(Some(found));
+        if let Some(index) = next {
+            let leased = lease(&targets[index], at_once, Instant::now() + PARTITION_TIMEOUT).await;
+            outcome = leased.map(|leased| found(index, leased));
+            match outcome {
+                Ok(Some(_)) => return outcome,
+                Ok(None) => {}
+                Err(_) => _ = failed.insert(index),
             }
         }
-        match first_ready(targets, options, until).await? {
-            Some(ready) if Instant::now() < until + PARTITION_TIMEOUT => index = ready,
-            _ => return Ok(None),
+        next = first_ready(targets, &failed, options, until).await?;
+        if next.is_none() {
+            return Ok(None);
+        } else if Instant::now() >= until + PARTITION_TIMEOUT {
+            // A partition has records, so a failed lease must not look like an empty queue.
+            return outcome;
         }
     }
 }
@@ -94,21 +108,26 @@ pub(crate) async fn outdated(targets: &[Target]) {
 }
 
 /// Waits until one of the targets has a record that could be leased. Fails if none has, and one did
-/// not respond.
+/// not respond. The targets with the indexes in `failed` are asked later than the others.
 async fn first_ready(
     targets: &[Target],
+    failed: &BTreeSet<usize>,
     options: ReceiveOptions,
     until: Instant,
 ) -> Result<Option<usize>, Error> {
     let watch = |(index, target): (usize, &Target)| {
         let target = target.clone();
-        let request = LeaseOperation {
-            lease: (target.core.env.node.entropy)(),
-            wait_ms: (until - Instant::now()).as_millis() as u32,
-            consumer: options.consumer,
-            ..LeaseOperation::default()
-        };
+        let lease = (target.core.env.node.entropy)();
         async move {
+            if failed.contains(&index) {
+                sleep(FAILED_LEASE_DELAY).await;
+            }
+            let request = LeaseOperation {
+                lease,
+                wait_ms: (until - Instant::now()).as_millis() as u32,
+                consumer: options.consumer,
+                ..LeaseOperation::default()
+            };
             (index, target.call_until(Operation::Lease(request), until + ATTEMPT_TIMEOUT).await)
         }
     };
