@@ -47,6 +47,9 @@ class Scenario:
         # An exchange leads only to earlier ones, so there are no cycles.
         self.exchanges = ["exchange.x0"]
         self.expected = {sink: Counter() for sink in SINKS}
+        # The sources that were imported before a sink. For a minute, the broker sets their
+        # unroutable dead letters aside, because the sink's bindings may still be on their way.
+        self.imported_early = set()
         self.run("exchange create x0")
         for queue in SOURCES + SINKS:
             self.run(f"queue create {queue} --no-dead-letter-queue")
@@ -144,12 +147,14 @@ class Scenario:
         setting = "dead_letter_exchange" if is_exchange(target) else "dead_letter_queue"
         self.run(f"queue config {source} --set {setting}={plain(target)}", route.user)
         self.model.dead_letters[source] = route
+        self.imported_early.discard(source)
 
     def move_with_files(self):
         files = self.broker.folder / "files"
         self.run(f"cluster export {files}")
         self.replace_broker()
         self.run(f"apply -f {files}")
+        self.imported_early = set()
         self.expected = {sink: Counter() for sink in SINKS}
 
     def move_with_backups(self):
@@ -162,6 +167,7 @@ class Scenario:
         self.run(f"cluster export {folder}/files")
         self.replace_broker()
         lines = [f"topic import {folder}/backups/{queue}.backup.jsonl" for queue in queues]
+        self.imported_early = set(SOURCES) & set(queues[: max(map(queues.index, SINKS))])
         # The users and their ACLs arrive before, between or after their routes.
         access = [
             f"-f {file}"
@@ -192,7 +198,7 @@ class Scenario:
         # This exchange puts messages with any routing key into the queue.
         admin.amqp.exchange_declare(source, "fanout", durable=True)
         admin.amqp.queue_bind(source, source)
-        waiting = 0
+        waiting = unroutable = 0
         for key in KEYS:
             body = f"step {step}: {key} from {source}"
             assert admin.publish(source, key, body)
@@ -200,10 +206,12 @@ class Scenario:
             queues, is_set_aside = self.model.dead_letter(source, key)
             self.add_expected(body, queues)
             waiting += is_set_aside
+            unroutable += not queues and not is_set_aside
         set_aside = self.broker.count_set_aside(source)
         self.check_sinks()
-        assert set_aside == waiting, f"the records that {source} has set aside"
-        if waiting:
+        most = waiting + (unroutable if source in self.imported_early else 0)
+        assert waiting <= set_aside <= most, f"the records that {source} has set aside"
+        if set_aside:
             # The broker retries them on a timer, which would race with the next step.
             end = {"bound": "OFFSET_BOUND_LATEST"}
             admin.call("Queue", "SeekQueue", queue={"name": source}, to=end)
