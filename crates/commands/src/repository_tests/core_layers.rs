@@ -189,11 +189,16 @@ fn only_one_loop_retries_at_a_leader() {
     let pausing = files_with(&["sleep(", "sleep_until(", "Backoff"]);
     let mut files = files_with(&["leader_of(", "live_leader(", "send_markers("]);
     files.retain(|path| pausing.contains(path));
-    // Health is checked a second time before it fails. Markers go to many
-    // leaders at once, and have no deadline.
+    // Health is checked a second time before it fails. A receive chooses among partitions, and calls
+    // each through `route`. Markers go to many leaders at once, and have no deadline.
     assert_eq!(
         files,
-        ["cluster/route.rs", "operations/health.rs", "transactions/coordinator/completion.rs"]
+        [
+            "cluster/route.rs",
+            "operations/health.rs",
+            "queues/relay/receive.rs",
+            "transactions/coordinator/completion.rs"
+        ]
     );
 }
 
