@@ -119,6 +119,10 @@ async fn every_node_knows_of_a_follower_that_lacks_one_old_entry() {
 async fn a_lagging_follower_is_still_reported_after_its_leader_loses_the_connection() {
     let cluster = Cluster::cuttable(Timings::Patient).await;
     cluster.produce(0, &["record 0".to_owned()]).await;
+    // A quorum's ack is not enough: the third node may still be starting, or campaigning.
+    for id in cluster.ids() {
+        assert_eq!(cluster.read(id, Offset(1)).await, ["record 0"]);
+    }
     let leader = cluster.leader().await;
     let followers = Vec::from_iter(cluster.ids().into_iter().filter(|id| *id != leader));
     let observer = &cluster.running[&followers[1]].node;
