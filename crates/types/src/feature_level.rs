@@ -89,6 +89,9 @@ impl FeatureLevel {
     pub const REPORTS: Self = Self(26);
     /// The journal reuses its files, which have format 2.
     pub const JOURNAL_REUSE: Self = Self(26);
+    /// Queues keep their unfinished records, key placement is enforced, and damage in the object
+    /// store is replicated.
+    pub const SAFE_DEFAULTS: Self = Self(27);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -118,7 +121,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 26] = [
+pub const FEATURES: [Feature; 27] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -248,6 +251,11 @@ pub const FEATURES: [Feature; 26] = [
         level: FeatureLevel::BALANCER,
         name: "balancer",
         allows: "cluster settings, a controller that balances and heals the cluster, the topic configs partition.max.bytes and compression.type, stored reports of restores and promotions, gaps for accepted damage, and mirrors that exclude topics and continue existing copies",
+    },
+    Feature {
+        level: FeatureLevel::SAFE_DEFAULTS,
+        name: "safe-defaults",
+        allows: "queues that keep their unfinished records on any topic, enforced key placement, and a replicated record of damaged objects",
     },
 ];
 
