@@ -133,7 +133,12 @@ fn rejoin(member: &str) -> KafkaCommand {
 /// The leader assigns each member its own name.
 fn sync(leader: &str, generation: u32, members: &[&str]) -> KafkaCommand {
     let assignments = members.iter().map(|it| (id(it), Bytes::from((*it).to_owned()))).collect();
-    KafkaCommand::ClassicSync { member: id(leader), generation, assignments }
+    KafkaCommand::ClassicSync {
+        member: id(leader),
+        generation,
+        assignments,
+        topics: Default::default(),
+    }
 }
 
 fn leave(member: &str) -> KafkaCommand {

@@ -177,11 +177,6 @@ async fn offsets(
     group: &Group,
 ) -> Result<Vec<GroupOffset>, Error> {
     let mut offsets = all_offsets(led, group).await?;
-    if group.classic().is_some() {
-        // Don't list new partitions for a group that uses Kafka's classic protocol: its members
-        // decide where to start in them, by their own `auto.offset.reset`.
-        return Ok(offsets);
-    }
     let candidates = new_partitions::added_to_committed_topics(&led.cluster.machine(), group);
     for start in new_partitions::with_unread_records(&session.core, led, candidates).await {
         let (topic, partition) = (start.name.to_string(), start.partition.0);

@@ -6,7 +6,7 @@ use tidelog_types::{MemberId, PartitionId, ProducerId, Timestamp, TopicId, Topic
 
 use super::kafka::Protocol;
 use super::staged::Staged;
-use super::{Committed, Idle, MEMBERS_MAX, Member, Partition, Phase, Topics};
+use super::{AssignedTopics, Committed, Idle, MEMBERS_MAX, Member, Partition, Phase, Topics};
 
 /// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +45,13 @@ pub struct Group {
     /// The offsets of open transactions.
     pub(super) staged: BTreeMap<ProducerId, Staged>,
     pub(super) idle: Option<Idle>,
+    /// Outlives the classic members, so that a stopped group recognizes added partitions too.
+    pub(super) assigned_topics: AssignedTopics,
 }
 
 inventory!(Group {
     GroupOffsets: names;
-    GroupMembers: epoch, members, topics, revocations, seek, protocol, idle;
+    GroupMembers: epoch, members, topics, revocations, seek, protocol, idle, assigned_topics;
     Producers: staged;
 } nested: offsets);
 
@@ -118,6 +120,20 @@ impl Group {
         &self.topics
     }
 
+    /// The topics as they were when classic members last assigned their partitions.
+    #[must_use]
+    pub const fn assigned_topics(&self) -> &AssignedTopics {
+        &self.assigned_topics
+    }
+
+    /// Records the topics of a classic assignment. A topic that no member subscribes to at the
+    /// moment stays while it has offsets, because its subscribers may only be restarting.
+    pub(super) fn record_assignment(&mut self, topics: &AssignedTopics) {
+        let names = &self.names;
+        self.assigned_topics.retain(|_, seen| seen.is_some_and(|(id, _)| names.contains_key(&id)));
+        self.assigned_topics.extend(topics.clone());
+    }
+
     /// The topic patterns of all members.
     #[must_use]
     pub fn patterns(&self) -> BTreeSet<&str> {
@@ -135,6 +151,14 @@ impl Group {
     #[must_use]
     pub fn topic_name(&self, topic: TopicId) -> Option<&TopicName> {
         self.names.get(&topic)
+    }
+
+    /// The topics that have a subscriber, an owned partition or a committed offset.
+    pub fn topic_ids(&self) -> impl Iterator<Item = TopicId> {
+        let classic = self.assigned_topics.values().flatten().map(|(id, _)| *id);
+        let has_members = self.classic().is_some_and(|classic| classic.members().len() > 0);
+        let unnamed = classic.filter(move |id| has_members && !self.names.contains_key(id));
+        self.names.keys().copied().chain(unnamed)
     }
 
     /// The committed offset of a partition.

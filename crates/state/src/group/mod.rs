@@ -103,7 +103,7 @@ pub use offsets::{Committed, OFFSET_METADATA_BYTES_MAX, OFFSETS_MAX};
 pub use outcome::{Outcome, Rejection};
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use staged::Consumer;
-pub use topics::Topics;
+pub use topics::{AssignedTopics, Topics};
 
 #[allow(deprecated, reason = "keeps the old paths working")]
 pub use crate::deprecated::{Holding, Refusal};

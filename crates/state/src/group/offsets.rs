@@ -120,6 +120,10 @@ impl Group {
         let before = self.offsets.len();
         self.offsets.retain(|key, _| !partitions.contains(key));
         self.prune_names();
+        // A topic without offsets starts over, so the start policy applies to all its partitions.
+        let topics: BTreeSet<_> = partitions.iter().map(|(topic, _)| *topic).collect();
+        let is_dropped = |id| topics.contains(&id) && !self.names.contains_key(&id);
+        self.assigned_topics.retain(|_, seen| seen.is_none_or(|(id, _)| !is_dropped(id)));
         Ok(self.offsets.len() < before)
     }
 

@@ -20,7 +20,7 @@ stored! {
         check |machine| machine.groups.len() <= GROUPS_MAX;
     struct Group {
         epoch, topics, names, members & revocations as Members, offsets, seek, protocol since 2,
-        staged since 3, idle since 4,
+        staged since 3, idle since 4; 1 => assigned_topics needs SAFE_DEFAULTS,
     } check |group| !group.is_unused() && group.is_consistent();
     struct Member {
         instance, client_id, subscription, session_timeout as Timeout,

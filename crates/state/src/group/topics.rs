@@ -16,6 +16,10 @@ pub struct Topics {
     pub matched: BTreeMap<String, BTreeSet<TopicName>>,
 }
 
+/// The id and partition count that each subscribed topic had at a classic group's last assignment.
+/// `None` if the topic did not exist then.
+pub type AssignedTopics = BTreeMap<TopicName, Option<(TopicId, u32)>>;
+
 impl Topics {
     /// Fails if this lists more topics or partitions than a cluster can have.
     pub(super) fn check(&self) -> Result<(), Rejection> {

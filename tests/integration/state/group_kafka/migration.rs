@@ -50,7 +50,12 @@ fn assign(leader: &str, generation: u32, shares: &[(&str, &[i32])]) -> KafkaComm
     let encode =
         |(member, share): &(&str, &[i32])| (id(member), write_assignment(&[("orders", share)]));
     let assignments = shares.iter().map(encode).collect();
-    KafkaCommand::ClassicSync { member: id(leader), generation, assignments }
+    KafkaCommand::ClassicSync {
+        member: id(leader),
+        generation,
+        assignments,
+        topics: Default::default(),
+    }
 }
 
 fn commit_to(partition: i32, member: &str, generation: u32) -> KafkaCommand {
@@ -175,7 +180,12 @@ fn members_that_the_coordinator_cannot_serve_keep_their_protocol() {
         group.run([
             join_with("a", true, &[assignor], &metadata(&[])),
             KafkaCommand::CompleteJoin { generation: 0 },
-            KafkaCommand::ClassicSync { member: id("a"), generation: 1, assignments },
+            KafkaCommand::ClassicSync {
+                member: id("a"),
+                generation: 1,
+                assignments,
+                topics: Default::default(),
+            },
         ]);
         assert_eq!(group.kafka(upgrade("k")), expected);
     }

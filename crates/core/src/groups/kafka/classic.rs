@@ -1,9 +1,11 @@
 //! SyncGroup, Heartbeat and LeaveGroup: the calls of a classic member after it has joined.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tidelog_state::group::{ClassicGroup, ClassicMember, Group, KafkaCommand, Phase};
+use tidelog_state::group::{
+    AssignedTopics, ClassicGroup, ClassicMember, Group, KafkaCommand, Phase,
+};
 use tidelog_types::{ErrorCode, InstanceId, MemberId};
 use tracing::info;
 
@@ -11,6 +13,7 @@ use super::local::{LocalGroup, instance_id, known_member_id, unknown_member};
 use super::{Response, consumer, migration};
 use crate::auth::Operation;
 use crate::cluster::rejected;
+use crate::groups::coordinator::new_partitions::start_assigned;
 use crate::{Error, Session};
 
 /// The ids by which a Kafka request identifies a member of a consumer group.
@@ -142,16 +145,17 @@ async fn sync(
             classic.member(id)?;
             Some((MemberId::new(id).ok()?, assignment.clone()))
         };
-        let assignments =
+        let assignments: Option<BTreeMap<_, _>> =
             assigns.then(|| request.assignments.iter().filter_map(of_member).collect());
         Ok((classic.generation(), assignments))
     };
     let (generation, assignments) = group.check(check).await?;
     if let Some(assignments) = assignments {
         group.record_heartbeat(&id);
+        let topics = start_new_partitions(group, assignments.values().cloned().collect()).await?;
         let member = id.clone();
-        let sent =
-            group.propose(KafkaCommand::ClassicSync { member, generation, assignments }).await;
+        let sync = KafkaCommand::ClassicSync { member, generation, assignments, topics };
+        let sent = group.propose(sync).await;
         // If the group has just become mixed, the coordinator's assignment replaces the leader's.
         if !group.read(migration::is_server_assigned) {
             sent?;
@@ -175,6 +179,15 @@ async fn sync(
         }))
     };
     group.park(&id, poll).await
+}
+
+/// Makes the group read its new partitions from their beginning, whatever `auto.offset.reset` says.
+pub(super) async fn start_new_partitions(
+    group: &LocalGroup<'_>,
+    assignments: Vec<Bytes>,
+) -> Result<AssignedTopics, Error> {
+    let started = start_assigned(&group.session.core, &group.led, &group.name, &assignments);
+    group.with_quorum(started).await
 }
 
 fn check_protocol(classic: &ClassicGroup, request: &ClassicSync<'_>) -> Result<(), Error> {

@@ -11,7 +11,7 @@ use tidelog_state::group::{Assignor, ClassicConsumer, ClassicSettings, Group, Jo
 use tidelog_types::{ErrorCode, FeatureLevel, InstanceId, MemberId};
 use tracing::info;
 
-use super::classic::other_protocol;
+use super::classic::{other_protocol, start_new_partitions};
 use super::local::LocalGroup;
 use super::{ClassicAssignment, ClassicSync, Generation};
 use crate::Error;
@@ -63,6 +63,8 @@ pub(super) async fn upgrade(
     let names = searched.union(&join.subscription.topics);
     let pattern = join.subscription.pattern.as_deref();
     let topics = resolve(&group.led.cluster.machine(), names, pattern.into_iter());
+    // The coordinator is about to assign partitions that the classic members have not noticed.
+    start_new_partitions(group, Vec::new()).await?;
     group.propose(KafkaCommand::Upgrade { join, topics, assignor, client_host, searched }).await?;
     info!(group = %group.name, "a KIP-848 consumer joined: the coordinator now assigns the partitions");
     Ok(())

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tidelog_types::{InstanceId, LogIndex, MemberId, TopicName};
 
 use super::{Assignor, ClassicSettings};
-use crate::group::{Join, OffsetChange, Topics};
+use crate::group::{AssignedTopics, Join, OffsetChange, Topics};
 
 /// The body of [`Command::Kafka`](crate::group::Command::Kafka). The commands from `Upgrade` on
 /// need the cluster to be at feature level `priorities`.
@@ -41,6 +41,8 @@ pub enum KafkaCommand {
         generation: u32,
         /// Each member's assignment. A member that is not listed gets an empty one.
         assignments: BTreeMap<MemberId, Bytes>,
+        /// The topics that the members subscribe to. Empty below the feature level `safe-defaults`.
+        topics: AssignedTopics,
     },
     /// Removes classic members that left or timed out. Unknown members are ignored.
     ClassicLeave {

@@ -87,7 +87,9 @@ pub(super) fn read_owned(mut subscription: &[u8]) -> Option<Vec<(&str, Vec<u32>)
     read_partitions(rest)
 }
 
-pub(super) fn read_assignment(bytes: &[u8]) -> Option<Vec<(&str, Vec<u32>)>> {
+/// The partitions in an assignment, by topic. `None` if the bytes are not an assignment.
+#[must_use]
+pub fn read_assignment(bytes: &[u8]) -> Option<Vec<(&str, Vec<u32>)>> {
     read_partitions(&mut bytes.get(2..)?)
 }
 

@@ -10,7 +10,7 @@ stored! {
     enum KafkaCommand {
         1 => ClassicJoin { member, is_new, protocol_type, settings },
         2 => CompleteJoin { generation },
-        3 => ClassicSync { member, generation, assignments },
+        3 => ClassicSync { member, generation, assignments; 1 => topics needs SAFE_DEFAULTS },
         4 => ClassicLeave { members },
         5 => ConsumerJoin { join, topics, assignor as ZeroForNone, client_host },
         6 => ConsumerSuspend { member },

@@ -119,9 +119,13 @@ impl Group {
             KafkaCommand::CompleteJoin { generation } => {
                 self.classic_mut().is_some_and(|classic| classic.stop_waiting(*generation))
             }
-            KafkaCommand::ClassicSync { member, generation, assignments } => {
+            KafkaCommand::ClassicSync { member, generation, assignments, topics } => {
                 let classic = self.classic_mut().ok_or_else(|| unknown_member(member.as_str()))?;
-                classic.sync(member, *generation, assignments)?
+                let changed = classic.sync(member, *generation, assignments)?;
+                if changed {
+                    self.record_assignment(topics);
+                }
+                changed
             }
             KafkaCommand::ClassicLeave { members } => {
                 self.classic_mut().is_some_and(|classic| classic.remove(members))

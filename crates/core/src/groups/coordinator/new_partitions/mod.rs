@@ -8,19 +8,20 @@
 //! committed offset, so this works for every kind of client. Nothing is lost if the leader fails
 //! between the two steps.
 //!
-//! The leader recognizes new partitions in two ways:
+//! The leader recognizes new partitions in three ways:
 //!
 //! - **While members subscribe**, the group's state lists the topics and their partition counts.
 //!   Every partition beyond that list is new ([`rules::added_while_subscribed`]).
-//! - **While no member subscribes**, the group has only its offsets. A partition above the highest
+//! - **Classic members** assign the partitions themselves, and only those that they have noticed.
+//!   The group records the partition counts at each assignment, and every partition beyond them is
+//!   new, also after the members have left ([`start_assigned`]).
+//! - **Otherwise**, the group has only its offsets. A partition above the highest
 //!   committed one is either new, or was left out by an offset reset or by a member that crashed
 //!   early. It counts as new unless its first record is older than the group's commits
 //!   ([`Candidate`]). This check compares times from the clocks of two leaders: the partition's and
 //!   the coordinator's. After a mirror or a restore has copied the offsets, it always counts as new.
-//!
-//! This module uses only commands that every broker version understands, so it works at any feature
-//! level.
 
+mod classic;
 mod first_records;
 mod rules;
 
@@ -37,6 +38,7 @@ use tracing::info;
 use crate::coordinator::{LocalCoordinator, resolve};
 use crate::core::Core;
 use crate::limits;
+pub(crate) use classic::start_assigned;
 use first_records::FirstRecord;
 pub(super) use rules::added_while_subscribed;
 pub(crate) use rules::{Candidate, added_to_committed_topics, matched_since_last_commit};

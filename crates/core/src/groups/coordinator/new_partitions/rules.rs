@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use tidelog_state::group::{Command, Group, OFFSETS_MAX, OffsetChange, Topics};
+use tidelog_state::group::{AssignedTopics, Command, Group, OFFSETS_MAX, OffsetChange, Topics};
 use tidelog_state::metadata::Machine;
 use tidelog_types::{GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId, TopicName};
 
@@ -56,20 +56,35 @@ pub(crate) fn added_while_subscribed(group: &Group, current: &Topics) -> Vec<Off
     still_needed(group, starts)
 }
 
-/// The partitions that may have been added while the group was not consuming: in each topic that
-/// has committed offsets but no subscriber, those numbered above the highest committed partition.
+/// The partitions that may have been added while the coordinator was not assigning them: those
+/// beyond a classic group's last assignment, and in any other topic that has committed offsets but no
+/// subscriber, those numbered above the highest committed partition.
 pub(crate) fn added_to_committed_topics(machine: &Machine, group: &Group) -> Vec<Candidate> {
-    let mut candidates = Vec::new();
+    let assigned = group.classic().map(|_| group.assigned_topics());
+    let mut candidates =
+        assigned.map(|assigned| added_since(assigned, machine, group)).unwrap_or_default();
     for (id, (highest, oldest_commit)) in commits_by_topic(group) {
         let Some(topic) = machine.topic(id) else { continue };
         let is_live = machine.topic_by_name(topic.name.as_str()).is_some_and(|live| live.id == id);
-        if is_live && listed_partitions(group, id, &topic.name) == 0 {
+        let is_recorded = assigned.is_some_and(|assigned| assigned.contains_key(&topic.name));
+        if is_live && !is_recorded && listed_partitions(group, id, &topic.name) == 0 {
             let added = highest.0.saturating_add(1)..topic.partitions.len() as u32;
             let candidate = |start| Candidate { start, group_began_by: oldest_commit };
             candidates.extend(starts_at_zero(id, &topic.name, added).map(candidate));
         }
     }
     candidates
+}
+
+/// The partitions that did not exist at a classic group's last assignment, and have no offset yet.
+fn added_since(assigned: &AssignedTopics, machine: &Machine, group: &Group) -> Vec<Candidate> {
+    let topics = assigned.iter().filter_map(|(name, seen)| {
+        let topic = machine.topic_by_name(name.as_str())?;
+        let first_new = seen.filter(|(id, _)| *id == topic.id).map_or(0, |(_, count)| count);
+        Some(starts_at_zero(topic.id, name, first_new..topic.partitions.len() as u32))
+    });
+    let starts = still_needed(group, topics.flatten()).into_iter();
+    starts.map(|start| Candidate { start, group_began_by: None }).collect()
 }
 
 /// The partitions of each topic that matches a joining member's pattern and was created after the
@@ -111,6 +126,10 @@ pub(super) fn still_needed(
 
 /// The command that stores `offsets`.
 pub(super) fn command(name: &GroupName, group: &Group, offsets: Vec<OffsetChange>) -> Command {
+    // Running classic members rule out both a commit from outside and a reset.
+    if group.classic().is_some_and(|classic| classic.members().len() > 0) {
+        return Command::Restore { group: name.clone(), offsets };
+    }
     if group.members().len() == 0 {
         return Command::Commit { group: name.clone(), committer: None, offsets };
     }
