@@ -52,8 +52,7 @@ USER 10001:10001
 # off too, until the caller sets their addresses.
 #
 # The image holds no certificates of its own. The caller mounts them and passes secure.env. Without
-# that, the broker warns that it is open to anyone, and refuses to start one of those five listeners
-# beyond loopback unless TIDELOG_SECURITY_INSECURE is true.
+# that, the broker refuses to start unless TIDELOG_SECURITY_INSECURE is true.
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     TIDELOG_DATA_DIR=/var/lib/tidelog \
     TIDELOG_LISTENER_CLIENT_BIND=0.0.0.0:7071 \

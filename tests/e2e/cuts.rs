@@ -63,6 +63,7 @@ fn both_ways(network: &Network, one: u32, other: u32) {
 /// A cluster with the topic, each broker in a network namespace of its own.
 pub(crate) async fn cluster_in(network: &Network) -> Stage {
     let mut stage = Stage::with(BROKERS, |setup| {
+        setup.settings = "security.insecure = true".parse().unwrap();
         for (id, ports) in (1..).zip(&mut setup.ports) {
             ports.host = network.address(id);
             setup.launchers.push(network.launcher(id));

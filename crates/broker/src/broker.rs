@@ -120,9 +120,6 @@ impl Broker {
     ) -> Result<Self, StartError> {
         config.check()?;
         let tls = Tls::start(&mut config, &mut env)?;
-        for problem in config.security_warnings() {
-            warn!(problem, "a listener is not secured");
-        }
         let data_dir = DataDir::open(&config, &env).await?;
         let mut addresses = BTreeMap::new();
         let client = bind(&config, &env, ListenerName::Client, &mut addresses).await?;

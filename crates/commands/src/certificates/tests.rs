@@ -74,7 +74,7 @@ fn brokers_get_the_hash_of_the_current_admin_token() {
     assert_eq!(read("broker-1/admin-token.sha256"), first);
     assert!(read("broker-1/tidelog.toml").contains(&first));
     assert!(read("broker-1/tidelog.toml").contains("data_dir = \"/var/lib/tidelog\""));
-    assert_eq!(settings(&directory, 1).security_warnings(), Vec::<String>::new());
+    assert!(!settings(&directory, 1).security.insecure);
 
     let file = directory.admin_token_file();
     assert!(create_admin_token(&file).unwrap_err().to_string().contains("already exists"));

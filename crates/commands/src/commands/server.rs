@@ -70,9 +70,6 @@ pub(crate) fn run(globals: &Globals, args: &ServerArgs) -> Result<ExitCode, Fail
     let (config, fit) = args.load()?;
     if args.check {
         doctor::check_certificates(globals, &config)?;
-        for warning in config.security_warnings() {
-            crate::terminal::warn(globals.color(), &warning);
-        }
     }
     if !args.starts_broker() {
         let shown = if args.print_config { config.print() } else { "configuration ok\n".into() };

@@ -300,7 +300,7 @@ keys! {
     "security.certificate_principal": CertificatePrincipal = security.certificate_principal;
     "What names the user of a client certificate: the whole subject, as in `User:CN=billing,O=Shop`, or its common name, as in `User:billing`. With `common_name`, the CA can issue a certificate for any user except `admin`."
     "security.insecure": bool = security.insecure;
-    "Accepts listeners that are reachable from other machines without `tls.mode = require` and `enforce`. Without this key, such a client or internal listener causes a warning, and any other such listener keeps the broker from starting."
+    "Accepts listeners that are reachable from other machines without `tls.mode = require` and `enforce`. Without this key, such a listener keeps the broker from starting."
     "security.oidc.issuer": Option<String> = security.oidc.issuer;
     "The `iss` claim of the JWTs that the broker accepts. Without it, the broker accepts none."
     "security.oidc.audience": Option<String> = security.oidc.audience;
@@ -410,7 +410,7 @@ keys! {
     "remote.ca": Option<PathBuf> = remote.ca;
     "A PEM file with the CA certificates for the store's server. The default is the operating system's."
     "remote.proxy": Option<tidelog_remote::Proxy> = remote.proxy;
-    "The HTTP [proxy](object-stores.md#proxy) for the store: `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`. Brokers ignore `HTTPS_PROXY`, and always reach metadata services directly."
+    "The HTTP [proxy](object-stores.md#proxy) for the store: `http://HOST:PORT` or `https://USER:PASSWORD@HOST:PORT`. A login needs `https://`, unless the proxy is on loopback. Brokers ignore `HTTPS_PROXY`, and always reach metadata services directly."
     "remote.kms_key": Option<String> = remote.kms_key;
     "The id, ARN or alias of the KMS key with which S3 [encrypts](object-stores.md#encryption) uploads (SSE-KMS). Without it, the bucket's default encryption applies."
     "remote.virtual_host": bool = remote.virtual_host;

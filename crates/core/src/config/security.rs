@@ -145,13 +145,6 @@ impl OidcConfig {
 }
 
 impl Settings {
-    /// Describes each listener that is open to the network, unless `security.insecure` is set.
-    #[must_use]
-    pub fn security_warnings(&self) -> Vec<String> {
-        let tolerated = self.tls_of_listeners().filter(|(id, _)| may_be_exposed(id));
-        tolerated.filter_map(|(id, tls)| self.exposure(&id, tls)).collect()
-    }
-
     /// Describes the first key that is missing, or a listener that would defeat the others.
     pub(super) fn security_problem(&self) -> Option<String> {
         let security = &self.security;
@@ -175,8 +168,8 @@ impl Settings {
                  client that reaches {internal} could bypass the ACLs"
             ));
         }
-        let mut others = self.tls_of_listeners().filter(|(id, _)| !may_be_exposed(id));
-        others.find_map(|(id, tls)| self.exposure(&id, tls)).or_else(|| security.oidc.problem())
+        let exposure = self.tls_of_listeners().find_map(|(id, tls)| self.exposure(&id, tls));
+        exposure.or_else(|| security.oidc.problem())
     }
 
     fn exposure(&self, id: &ListenerId, tls: &ListenerTls) -> Option<String> {
@@ -194,15 +187,10 @@ impl Settings {
             }
         };
         Some(format!(
-            "{section}.bind = {bind} is open to the network: set {missing}, or accept the \
-             risk with security.insecure = true"
+            "{section}.bind = {bind} is open to the network: set {missing} (`tidelog security \
+             init` creates the files), or accept the risk with security.insecure = true"
         ))
     }
-}
-
-/// Whether an open listener causes only a warning. The first release accepted such configurations.
-fn may_be_exposed(id: &ListenerId) -> bool {
-    id.network.is_none() && matches!(id.endpoint, Endpoint::Client | Endpoint::Internal)
 }
 
 pub(crate) fn is_loopback(address: &HostPort) -> bool {
@@ -301,12 +289,16 @@ mod tests {
     }
 
     #[test]
-    fn an_exposed_listener_starts_with_a_warning_until_it_is_acknowledged() {
-        let exposed = "LISTENER_CLIENT_BIND=h:7071 LISTENER_INTERNAL_BIND=h:7171";
-        let warnings = load(exposed).unwrap().security_warnings();
-        assert!(warnings.len() == 2 && warnings[0].contains("listener.client.bind = h:7071"));
-        let acknowledged = format!("{exposed} LISTENER_KAFKA_BIND=h:9092 SECURITY_INSECURE=true");
-        assert!(load(&acknowledged).unwrap().security_warnings().is_empty());
+    fn a_broker_with_an_exposed_listener_starts_only_if_that_is_acknowledged() {
+        for listener in ["client", "internal", "kafka", "amqp", "sqs", "console", "registry"] {
+            let exposed = format!("LISTENER_{}_BIND=h:7171", listener.to_uppercase());
+            let problem = load(&exposed).unwrap_err().problem;
+            let cause = format!("listener.{listener}.bind = h:7171 is open to the network");
+            let remedies = ["tls.mode = require", "security.insecure = true"];
+            assert!(problem.contains(&cause), "{problem}");
+            assert!(remedies.iter().all(|remedy| problem.contains(remedy)), "{problem}");
+            load(&format!("{exposed} SECURITY_INSECURE=true")).unwrap();
+        }
     }
 
     #[test]

@@ -10,7 +10,6 @@ mod certificates;
 mod clock;
 mod data_dir;
 mod disk;
-mod exposure;
 mod file_system;
 mod finding;
 mod listeners;
@@ -87,7 +86,6 @@ async fn inspect(config: &Settings) -> Vec<Finding> {
     let is_running = probe.is_some_and(|probe| probe.is_running);
     findings.extend(certificates::inspect(config));
     findings.extend(listeners::inspect(config, is_running));
-    findings.extend(exposure::inspect(config));
     findings.extend(addresses::inspect(config).await);
     findings.push(peers::inspect(config).await);
     findings.extend(remote::inspect(config).await);

@@ -186,7 +186,6 @@ impl Variables {
         Ok(address)
     }
 
-    /// Unlike `tidelog server`, this also rejects the open listeners that cause only a warning there.
     fn load(&self) -> Result<(Settings, Option<MemoryFit>), Failure> {
         let load = |variables: Self| {
             // An error about several keys names no variable, because a flag may have set the key.
@@ -194,10 +193,8 @@ impl Variables {
                 "environment" => error.problem,
                 _ => error.to_string(),
             };
-            let loaded =
-                Settings::load_within(None, variables.0.into_iter(), cgroup::memory_limit());
-            let (settings, fit) = loaded.map_err(describe)?;
-            settings.security_warnings().into_iter().next().map_or(Ok((settings, fit)), Err)
+            Settings::load_within(None, variables.0.into_iter(), cgroup::memory_limit())
+                .map_err(describe)
         };
         load(self.clone()).map_err(|problem| {
             let mut insecure = self.clone();

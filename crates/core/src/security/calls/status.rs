@@ -38,8 +38,6 @@ impl Session {
 impl Core {
     /// This broker's security problems, one line each.
     pub(crate) fn security_warnings(&self) -> Vec<String> {
-        let mut warnings = self.config.security_warnings();
-        warnings.extend(self.security.oidc.problem());
-        warnings
+        Vec::from_iter(self.security.oidc.problem())
     }
 }
