@@ -9,6 +9,7 @@ mod terms;
 use std::fmt;
 use std::net::IpAddr;
 
+use crate::names::is_topic_character;
 pub use filter::{AclFilter, PatternFilter};
 pub use terms::{AclOperation, PatternType, Permission, ResourceType, UnknownTerm};
 
@@ -108,6 +109,41 @@ impl Acl {
         Ok(())
     }
 
+    /// Checks a new rule for a mistyped or badly pasted name, with which a denial would protect
+    /// nothing. Stored rules are exempt, so that they can still be listed and deleted.
+    ///
+    /// # Errors
+    /// Says what is wrong with the principal's or the resource's name.
+    pub fn validate_new(&self) -> Result<(), InvalidAcl> {
+        self.validate()?;
+        let Self { principal, name, .. } = self;
+        let is_padded = |text: &str| text.trim() != text;
+        let is_literal = self.pattern_type == PatternType::Literal;
+        // A subject counts as a topic, and that of a Protobuf import is a path.
+        let is_foreign = |c: &char| !is_topic_character(*c) && *c != '/';
+        let problem = if principal.split_once(':').is_some_and(|(_, user)| is_padded(user)) {
+            format!(
+                "the name in the principal {principal:?} starts or ends with a space: remove it"
+            )
+        } else if is_literal && name == WILDCARD {
+            return Ok(());
+        } else if name.ends_with('*') {
+            format!("{name:?} is not a pattern: use a prefixed ACL, or a literal * to match all")
+        } else if is_literal && is_padded(name) {
+            format!("the resource name {name:?} starts or ends with a space: remove it")
+        } else if self.resource_type == ResourceType::Topic
+            && let Some(character) = name.chars().find(is_foreign)
+        {
+            format!(
+                "no topic can match {name:?}, because it contains {character:?}: use only \
+                 letters, digits, '.', '_' and '-'"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(InvalidAcl(problem))
+    }
+
     /// Whether the rule applies to the resource `name`, given that the resource type matches.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
@@ -181,6 +217,21 @@ mod tests {
             assert!(message.contains(expected), "{message}");
         }
         assert_eq!(read("User:CN=a,O=b", "*").with_host("::1").validate(), Ok(()));
+    }
+
+    #[test]
+    fn a_new_rule_needs_a_name_that_can_match() {
+        let prefix = |name| read("User:a", name).with_pattern_type(PatternType::Prefixed);
+        let group = |name| Acl::allow("User:a", AclOperation::Read, ResourceType::Group, name);
+        let topics = ["orders ", " orders", "orders\u{a0}", "\u{feff}orders", "a,b", "orders*"];
+        let others = [prefix("*"), prefix("shop "), group("billing "), read("User:a ", "t")];
+        for acl in topics.map(|name| read("User:a", name)).into_iter().chain(others) {
+            assert!(acl.validate().is_ok() && acl.validate_new().is_err(), "{acl}");
+        }
+        let topics = ["*", "shop.orders-1_a", "shop/money.proto"].map(|name| read("User:*", name));
+        for acl in topics.into_iter().chain([prefix("."), group("team a"), group("*")]) {
+            assert_eq!(acl.validate_new(), Ok(()));
+        }
     }
 
     #[test]

@@ -36,8 +36,7 @@ impl TopicName {
         if name == "." || name == ".." {
             return Err(InvalidTopicName::Dots);
         }
-        let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-        if let Some(character) = name.chars().find(|c| !allowed(*c)) {
+        if let Some(character) = name.chars().find(|c| !is_topic_character(*c)) {
             return Err(InvalidTopicName::Character { character });
         }
         Ok(Self(Arc::from(name)))
@@ -48,6 +47,10 @@ impl TopicName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+pub(crate) const fn is_topic_character(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
 }
 
 impl fmt::Display for TopicName {

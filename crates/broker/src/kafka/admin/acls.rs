@@ -128,7 +128,7 @@ fn parse_acl(creation: AclCreation) -> Result<Acl, Failure> {
     if creation.host.is_empty() || creation.resource_pattern_type == 0 {
         return Err(Failure::invalid_request("an ACL needs a host and a pattern type"));
     }
-    Ok(Acl::try_from(v1::Acl {
+    let acl = Acl::try_from(v1::Acl {
         principal: creation.principal,
         resource_type: creation.resource_type.into(),
         name: creation.resource_name,
@@ -136,7 +136,10 @@ fn parse_acl(creation: AclCreation) -> Result<Acl, Failure> {
         host: creation.host,
         operation: creation.operation.into(),
         permission: creation.permission_type.into(),
-    })?)
+    })?;
+    // The core would reject the whole request, but Kafka's clients expect a result for each ACL.
+    acl.validate_new().map_err(|err| Failure::invalid_request(err.to_string()))?;
+    Ok(acl)
 }
 
 /// Converts a filter. Returns `None` if no ACL can match it.

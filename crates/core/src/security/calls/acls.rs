@@ -17,6 +17,13 @@ use crate::request::{at_most, task_failed};
 use crate::security::policy::{Action, Decision, Subject, decide, is_admin};
 use crate::{Error, Session, invalid, limits};
 
+/// The change that creates `acl`, if it is valid for a new rule.
+pub(crate) fn add_acl(acl: tidelog_proto::v1::Acl) -> Result<SecurityChange, Error> {
+    let acl = Acl::try_from(acl)?;
+    acl.validate_new().map_err(|err| invalid(err.to_string()))?;
+    Ok(SecurityChange::AddAcl(acl))
+}
+
 impl Session {
     pub(crate) async fn handle_create_acls(
         &self,
@@ -24,9 +31,7 @@ impl Session {
     ) -> Result<CreateAclsResponse, Error> {
         let tables = self.tables_to_change(Operation::Alter).await?;
         at_most(request.acls.len(), limits::SECURITY_CHANGES_MAX, "ACLs")?;
-        let changes =
-            request.acls.into_iter().map(|acl| acl.try_into().map(SecurityChange::AddAcl));
-        let changes = changes.collect::<Result<_, _>>()?;
+        let changes = request.acls.into_iter().map(add_acl).collect::<Result<_, _>>()?;
         Ok(CreateAclsResponse { unconfirmed_broker_ids: self.commit(&tables, changes).await? })
     }
 

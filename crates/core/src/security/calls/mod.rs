@@ -4,7 +4,7 @@
 //! with every live broker. So a client can use a new credential on any broker as soon as the call
 //! returns, and a revoked one on none.
 
-mod acls;
+pub(crate) mod acls;
 mod quotas;
 mod status;
 mod tokens;
