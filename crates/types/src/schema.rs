@@ -36,6 +36,40 @@ impl SchemaId {
     }
 }
 
+/// The part of a record that a schema describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RecordPart {
+    /// The key.
+    Key,
+    /// The value.
+    Value,
+}
+
+impl RecordPart {
+    /// Whether `subject` describes this part of the records of `topic`: it is `TOPIC-key` or
+    /// `TOPIC-value`, or `TOPIC-RECORD` as with Confluent's `TopicRecordNameStrategy`.
+    ///
+    /// Any bytes can start like a schema id, so a tool decodes only with these subjects.
+    #[must_use]
+    pub fn has_subject(self, topic: &str, subject: &str) -> bool {
+        match subject.rsplit_once('-').filter(|(prefix, _)| *prefix == topic) {
+            Some((_, "key")) => self == Self::Key,
+            Some((_, "value")) => self == Self::Value,
+            found => found.is_some(),
+        }
+    }
+}
+
+/// The topics whose subjects can describe a record of `topic`: that topic, and for a dead letter
+/// also the topic that it came from.
+pub fn schema_topics<'a>(
+    topic: &'a str,
+    headers: impl Iterator<Item = (&'a str, Option<&'a [u8]>)>,
+) -> impl Iterator<Item = &'a str> {
+    let origins = headers.filter(|(name, _)| *name == crate::queue::DEAD_LETTER_TOPIC);
+    std::iter::once(topic).chain(origins.filter_map(|(_, value)| str::from_utf8(value?).ok()))
+}
+
 /// A word that is not one of a term's values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{word:?} is not a {term}: expected one of {expected}")]
@@ -156,6 +190,22 @@ impl Compatibility {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subject_belongs_to_one_topic_and_part() {
+        for (subject, of_key, of_value) in [
+            ("shop-orders-key", true, false),
+            ("shop-orders-value", false, true),
+            ("shop-orders-com.shop.Order", true, true),
+            ("shop-orders-eu-value", false, false),
+            ("shop-value", false, false),
+            ("shop-orders", false, false),
+        ] {
+            let parts = [RecordPart::Key, RecordPart::Value];
+            let found = parts.map(|part| part.has_subject("shop-orders", subject));
+            assert_eq!(found, [of_key, of_value], "{subject}");
+        }
+    }
 
     #[test]
     fn a_prefix_has_a_zero_byte_and_the_id() {

@@ -116,6 +116,25 @@ def test_the_rust_client_reads_and_writes_the_same_format(
     assert form.deserializer(registry)(copy.value, value_of(copies)) == expected
 
 
+def test_consume_decodes_only_with_the_subjects_of_the_topic(
+    cluster: Tidelog, rdkafka: Rdkafka, registry: SchemaRegistryClient, topic: str
+) -> None:
+    value = AvroSerializer(registry, avro(ID))({"id": 7}, value_of(topic))
+    other = rdkafka.create_topic()
+    origin = (("dlq.original.topic", topic.encode()),)
+    rdkafka.produce(other, [Record(0, BASE_TIME_MS, None, value, h) for h in ((), origin)])
+    rdkafka.produce(topic, [Record(0, BASE_TIME_MS, value, value)])
+
+    def shown(name: str, template: str, *flags: str) -> list[bytes]:
+        command = [*cluster.cli.command, "consume", name, "--until", "end", "-f", template, *flags]
+        return subprocess.run(command, capture_output=True, check=True).stdout.split(b"|")[:-1]
+
+    decoded = b'{"id":7}'
+    assert shown(topic, "%k|%v|") == [value, decoded]
+    assert shown(other, "%v|") == [value, decoded]
+    assert shown(other, "%v|", "--any-subject") == [decoded, decoded]
+
+
 def test_a_reader_schema_reads_older_and_newer_records(
     rdkafka: Rdkafka, registry: SchemaRegistryClient, reader: SchemaRegistryClient, topic: str
 ) -> None:

@@ -7,7 +7,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_schema::Encoder;
 use tidelog_schema::Schema;
 use tidelog_state::metadata::{SchemaTables, StoredSchema, SubjectSettings};
-use tidelog_types::schema::{Compatibility, RegistryMode, SchemaId};
+use tidelog_types::schema::{Compatibility, RecordPart, RegistryMode, SchemaId};
 
 use super::error::{subject_not_found, version_not_found};
 use super::{Problem, Registry, RegistryError, Response, Version, parsed};
@@ -139,11 +139,19 @@ impl Registry<'_> {
     }
 
     /// Decodes a key or a value as JSON. Returns `None` unless it conforms to a schema that this broker
-    /// knows and the caller may describe.
-    pub fn decode<'a>(&'a self, bytes: &'a Bytes) -> BoxFuture<'a, Option<(Version, String)>> {
+    /// knows, in a subject of one of `topics` that the caller may describe.
+    pub fn decode<'a>(
+        &'a self,
+        topics: &'a [String],
+        part: RecordPart,
+        bytes: &'a Bytes,
+    ) -> BoxFuture<'a, Option<(Version, String)>> {
         Box::pin(async move {
             let (id, payload) = SchemaId::split_prefix(bytes)?;
-            let version = self.uses_in(&*self.tables().ok()?, id).ok()?.swap_remove(0);
+            let uses = self.uses_in(&*self.tables().ok()?, id).ok()?;
+            let version = uses.into_iter().find(|version| {
+                topics.iter().any(|topic| part.has_subject(topic, &version.subject))
+            })?;
             let payload = bytes.slice_ref(payload);
             let json = self.with_parsed(&version.schema, move |schema| schema.decode(&payload));
             let json = json.await.ok()?.ok()?;

@@ -23,7 +23,7 @@ pub(in crate::console) async fn list(call: &Call) -> Outcome {
     Ok(Reply::Page(
         "keys.html",
         json!({
-            "topic": summary(&call.session, &topic), "rows": rows(&call.session, page.records).await,
+            "topic": summary(&call.session, &topic), "rows": rows(&call.session, &topic.name, page.records).await,
             "cursor": to_hex(&page.cursor), "command": Command::new("key scan", &topic.name).option("prefix", prefix).to_string(),
         }),
     ))
@@ -51,13 +51,13 @@ pub(in crate::console) async fn history(call: &Call) -> Outcome {
         "history.html",
         json!({
             "topic": summary(&call.session, &topic), "key": view::preview(Some(&key), 200),
-            "rows": rows(&call.session, page.records).await, "cursor": page.next_offset,
+            "rows": rows(&call.session, &topic.name, page.records).await, "cursor": page.next_offset,
             "query": call.params.query(&["key", "partition"]), "command": command,
         }),
     ))
 }
 
-async fn rows(session: &Session, records: Vec<KeyRecord>) -> Vec<Value> {
+async fn rows(session: &Session, topic: &str, records: Vec<KeyRecord>) -> Vec<Value> {
     let mut rows = Vec::new();
     for KeyRecord { partition, offset, version, record } in records {
         let mut record = record.unwrap_or_default();
@@ -66,7 +66,7 @@ async fn rows(session: &Session, records: Vec<KeyRecord>) -> Vec<Value> {
         let event_type = Envelope::read(headers, record.value.as_ref())
             .get("type")
             .map(|it| format!("{it:.100}"));
-        decode(session, &mut record, view::DECODED_ROW_BYTES).await;
+        decode(session, topic, &mut record, view::DECODED_ROW_BYTES).await;
         let mut row = view::row(partition, offset, &record);
         (row["version"], row["key_hex"], row["type"]) =
             (json!(version), json!(link), json!(event_type));

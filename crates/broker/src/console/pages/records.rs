@@ -166,7 +166,7 @@ async fn readable(call: &Call) -> Result<(String, Vec<u32>), Error> {
 pub(in crate::console) async fn show(call: &Call) -> Outcome {
     let (topic, (partition, offset, mut record)) = (find(call).await?, named_record(call).await?);
     let key_hex = super::keys::link_to_key(record.key.as_deref());
-    let schemas = decode(&call.session, &mut record, usize::MAX).await;
+    let schemas = decode(&call.session, &topic.name, &mut record, usize::MAX).await;
     let mut detail = view::detail(&record);
     for (part, version) in ["key", "value"].into_iter().zip(schemas) {
         if let Some(it) = version {

@@ -13,6 +13,7 @@ use tidelog_core::schemas::Version;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{FetchRecordsRequest, OffsetSpec, Record};
+use tidelog_types::schema::{RecordPart, schema_topics};
 
 /// Committed records of one partition.
 pub(super) struct Chunk {
@@ -58,22 +59,26 @@ pub(super) async fn read_decoded(
 ) -> Result<Chunk, Error> {
     let mut chunk = read(session, topic, partition, range, count_max).await?;
     for (_, record) in &mut chunk.records {
-        decode(session, record, view::DECODED_ROW_BYTES).await;
+        decode(session, topic, record, view::DECODED_ROW_BYTES).await;
     }
     Ok(chunk)
 }
 
-/// Replaces a key or a value that has a registered schema with up to `bytes_max` of JSON. Returns the
+/// Replaces a key or a value that has a schema of `topic` with up to `bytes_max` of JSON. Returns the
 /// versions of their schemas.
 pub(super) async fn decode(
     session: &Session,
+    topic: &str,
     record: &mut Record,
     bytes_max: usize,
 ) -> [Option<Version>; 2] {
     let mut versions = [None, None];
-    for (part, version) in [&mut record.key, &mut record.value].into_iter().zip(&mut versions) {
-        if let Some(bytes) = part
-            && let Some((found, json)) = session.schemas().decode(bytes).await
+    let headers = record.headers.iter().map(|header| (&*header.name, header.value.as_deref()));
+    let topics = Vec::from_iter(schema_topics(topic, headers).map(str::to_owned));
+    let parts = [(RecordPart::Key, &mut record.key), (RecordPart::Value, &mut record.value)];
+    for ((part, bytes), version) in parts.into_iter().zip(&mut versions) {
+        if let Some(bytes) = bytes
+            && let Some((found, json)) = session.schemas().decode(&topics, part, bytes).await
         {
             let end = (0..=json.len().min(bytes_max)).rfind(|end| json.is_char_boundary(*end));
             (*bytes, *version) = (json[..end.unwrap_or(0)].to_owned().into(), Some(found));

@@ -66,8 +66,11 @@ pub(crate) struct RecordFormat {
     /// Print one JSON object per record, in the format that `produce --json` reads
     #[arg(long)]
     pub(crate) json: bool,
-    /// Print keys and values as they are stored. By default, those with a registered schema are
-    /// decoded, except in JSON output
+    /// Print keys and values as they are stored. By default, those with a schema in one of
+    /// their topic's subjects are decoded, except in JSON output
     #[arg(long)]
     pub(crate) raw: bool,
+    /// Decode with the schemas of all subjects, such as those named after a record type
+    #[arg(long, conflicts_with_all = ["raw", "json"])]
+    pub(crate) any_subject: bool,
 }

@@ -40,7 +40,7 @@ impl Sink {
             Self::new(io::stdout(), record_format, globals.output().is_json(), globals.zone());
         // `produce --json` must be able to restore the records from the JSON format.
         if !record_format.raw && !matches!(sink.encoding, Encoding::Json) {
-            sink.decoder = Some(Decoder::new(client.schemas()));
+            sink.decoder = Some(Decoder::new(client.schemas(), record_format.any_subject));
         }
         sink
     }
@@ -58,11 +58,12 @@ impl Sink {
 
     /// Decodes and writes one record.
     pub(crate) async fn print(&mut self, mut record: Consumed) -> io::Result<()> {
-        for bytes in [&mut record.content.key, &mut record.content.value].into_iter().flatten() {
-            if let Some(decoder) = &mut self.decoder {
-                decoder.decode(bytes).await;
-            }
-            if self.escapes {
+        if let Some(decoder) = &mut self.decoder {
+            decoder.decode(&mut record).await;
+        }
+        if self.escapes {
+            for bytes in [&mut record.content.key, &mut record.content.value].into_iter().flatten()
+            {
                 *bytes = escape_controls(&String::from_utf8_lossy(bytes)).into_owned().into();
             }
         }
@@ -131,12 +132,11 @@ mod tests {
 
     #[test]
     fn a_value_is_printed_unchanged_on_one_line() {
-        let raw = RecordFormat { format: None, json: false, raw: false };
+        let raw = RecordFormat { format: None, json: false, raw: false, any_subject: false };
         assert_eq!(written(&raw, false, Some(b"\xff\r")), b"\xff\r\n");
         assert_eq!(written(&raw, false, None), b"\n");
         assert!(written(&raw, true, None).starts_with(b"{\"topic\":\"orders\""));
-        let template =
-            RecordFormat { format: Some("%o".parse().unwrap()), json: false, raw: false };
+        let template = RecordFormat { format: Some("%o".parse().unwrap()), ..raw };
         assert_eq!(written(&template, false, None), b"1");
     }
 }
