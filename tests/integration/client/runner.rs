@@ -208,7 +208,39 @@ async fn a_maximum_size_record_is_dead_lettered_whole() {
     let letters = dead_letters(&client, "orders.dlq").await;
     assert_eq!(letters[0].value.as_ref().unwrap(), &value);
     let limit = &cluster.world.state().topics["orders.dlq"].configs["max.message.bytes"];
-    assert!(limit.parse::<usize>().unwrap() > 1_049_600, "{limit}");
+    assert_eq!(limit, "16777216", "a compressed record can be far larger than its source's limit");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_exceeds_its_dead_letter_topic_stops_the_runner_until_the_limit_is_raised() {
+    let cluster = Cluster::start(1);
+    cluster.world.create(TOPIC, 1);
+    cluster.world.create("orders.dlq", 1);
+    let set_limit = |bytes: &str| {
+        cluster.world.change(|state| {
+            let topic = state.topics.get_mut("orders.dlq").unwrap();
+            topic.configs.insert("max.message.bytes".to_owned(), bytes.to_owned());
+        })
+    };
+    set_limit("1000");
+    let (first, value) = (client(&cluster).await, vec![7; 2_000]);
+    let producer = first.producer().build().await.unwrap();
+    producer.send(Record::to(TOPIC).value(value.clone())).await.unwrap();
+    let reject = |_| async { Err(HandlerError::poison("bad record")) };
+    let runner = fast(first.run(GROUP, [TOPIC], reject)).build().await.unwrap();
+    let error = timeout(TIMEOUT, runner.wait()).await.unwrap().unwrap_err();
+    assert!(matches!(error, RunError::DeadLetter { .. }), "{error}");
+
+    set_limit("4000");
+    let second = client(&cluster).await;
+    let runner = fast(second.run(GROUP, [TOPIC], reject)).build().await.unwrap();
+    done(&runner, 1).await;
+    runner.stop().await.unwrap();
+    let letters = dead_letters(&second, "orders.dlq").await;
+    assert_eq!(
+        Vec::from_iter(letters.into_iter().map(|letter| letter.value)),
+        [Some(value.into())]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

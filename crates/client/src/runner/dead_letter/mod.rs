@@ -8,7 +8,7 @@ use tidelog_types::batch::BATCH_BYTES_MAX;
 use tidelog_types::{ErrorCode, TopicName};
 
 pub(super) use self::writer::DeadLetterWriter;
-use crate::admin::{NewTopic, TopicDescription};
+use crate::admin::NewTopic;
 use crate::{Admin, Error};
 
 /// The dead-letter header with the record's original topic.
@@ -24,8 +24,6 @@ pub const DEAD_LETTER_ATTEMPTS: &str = tidelog_types::queue::DEAD_LETTER_ATTEMPT
 /// The dead-letter header with the time of the first failure, in milliseconds since the Unix epoch.
 pub const DEAD_LETTER_FIRST_FAILURE: &str = "dlq.first.failure.ms";
 
-/// An upper bound on the size of all dead-letter headers.
-const HEADERS_BYTES_MAX: usize = 4096;
 const MESSAGE_BYTES: &str = "max.message.bytes";
 
 /// Where a runner sends records that its handler cannot process.
@@ -123,37 +121,18 @@ impl DeadLetters {
         let Some(target) = self.target(topic)? else { return Ok(None) };
         match admin.describe_topic(&target).await {
             Ok(_) => {}
-            Err(Error::UnknownTopic { .. }) if self.create => {
-                let of = match admin.describe_topic(topic).await {
-                    Ok(description) => Some(description),
-                    // The source topic may not exist yet. Create the dead-letter topic anyway,
-                    // without knowing the source's size limit.
-                    Err(Error::UnknownTopic { .. }) => None,
-                    Err(error) => return Err(error),
-                };
-                self.create(admin, &target, of.as_ref()).await?;
-            }
+            Err(Error::UnknownTopic { .. }) if self.create => self.create(admin, &target).await?,
             Err(error) => return Err(error),
         }
         Ok(Some(target))
     }
 
-    /// Creates the dead-letter topic `topic` for the source topic `of`. The new topic's size limit
-    /// fits the source's largest records plus the dead-letter headers.
-    async fn create(
-        &self,
-        admin: &Admin,
-        topic: &TopicName,
-        of: Option<&TopicDescription>,
-    ) -> Result<(), Error> {
+    /// Creates the dead-letter topic `topic`, with the highest size limit. The source's limit would
+    /// be too low: it applies to compressed batches, and can be raised later.
+    async fn create(&self, admin: &Admin, topic: &TopicName) -> Result<(), Error> {
         let mut new = NewTopic::new(topic.clone());
         (new.partitions, new.configs) = (self.partitions, self.configs.clone());
-        if let Some(limit) =
-            of.and_then(|of| of.config(MESSAGE_BYTES)).and_then(|limit| limit.parse::<usize>().ok())
-        {
-            let limit = (limit + HEADERS_BYTES_MAX).min(BATCH_BYTES_MAX);
-            new.configs.entry(MESSAGE_BYTES.to_owned()).or_insert_with(|| limit.to_string());
-        }
+        new.configs.entry(MESSAGE_BYTES.to_owned()).or_insert_with(|| BATCH_BYTES_MAX.to_string());
         match admin.create_topics([new]).await?.pop() {
             // Another runner in the consumer group has just created the dead-letter topic.
             Some((_, Err(error))) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(()),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use tidelog_types::TopicName;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{ErrorCode, TopicName};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -132,7 +132,7 @@ impl DeadLetterWriter {
         reporter: &Reporter,
         topic: &TopicName,
         target: &TopicName,
-        mut letter: Record,
+        letter: Record,
     ) -> Result<(), RunError> {
         let producer = self.producer.as_ref().expect("there is a producer if there is a target");
         loop {
@@ -145,13 +145,6 @@ impl DeadLetterWriter {
                     reporter
                         .report(EventKind::DeadLetterFailed, format_args!("{target} was deleted"));
                     self.ensure_target(reporter, topic).await?;
-                }
-                // The record is too large for the dead-letter topic, so write it without its value.
-                // Its headers still say where the original is. Stopping the runner would not help,
-                // because the partition's next owner would fail on the same record.
-                Err(error) if is_too_large(&error) && letter.value.is_some() => {
-                    warn!(topic = %target, err = %error, "record is too large for the dead-letter topic, writing it without its value");
-                    letter.value = None;
                 }
                 Err(error) if error.is_retriable() => {
                     reporter.report(EventKind::DeadLetterFailed, format_args!("{target}: {error}"));
@@ -168,11 +161,6 @@ fn is_gone(error: &ProduceError) -> bool {
         error.failure(),
         ProduceFailure::Client(Error::UnknownTopic { .. } | Error::TopicRecreated { .. })
     )
-}
-
-fn is_too_large(error: &ProduceError) -> bool {
-    matches!(error.failure(), ProduceFailure::TooLarge { .. })
-        || error.code() == Some(ErrorCode::MessageTooLarge)
 }
 
 /// Copies `record`, and adds headers with its origin and the failure.
