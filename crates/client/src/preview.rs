@@ -32,8 +32,7 @@ pub struct Risk {
     pub message: String,
     /// An estimate of the records that are affected, if they could be counted.
     pub records: Option<u64>,
-    /// Whether a tool should ask even in a script: the change reaches a topic that the set does not name,
-    /// removes waiting messages, or deletes a topic with records.
+    /// Whether a tool must ask even in a script, because the change puts stored records at risk.
     pub needs_consent: bool,
 }
 

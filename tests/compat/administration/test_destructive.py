@@ -1,17 +1,20 @@
 """The warnings and confirmations before a change deletes data, and the limits of `--prune`."""
 
+import json
 import os
 import pty
+import random
 import re
 import select
 import shlex
 import subprocess
+import time
 from contextlib import suppress
 from hashlib import sha256
 
 import pytest
 from harness.cli import Cli
-from harness.processes import TIMEOUT_S, run, wait_until
+from harness.processes import TIMEOUT_S, Process, free_port, run, wait_until
 from harness.rdkafka import unique
 from harness.single import SingleBroker
 
@@ -21,6 +24,14 @@ pytestmark = pytest.mark.tidelog_only
 
 RECORDS = 17
 RECORD_COUNT = rf"\b{RECORDS} (\w+ )?records"
+
+FIRST_SEED, END_SEED = map(int, os.environ.get("CONSENT_SEEDS", "1..3").split(".."))
+KEEPING = [{}, {"retention.ms": -1}, {"retention.ms": "30d"}, {"cleanup.policy": "compact"}]
+CHANGES = [
+    *(("retention.ms", value) for value in (1, "1d", -1)),
+    *(("retention.bytes", value) for value in (1, "1GiB")),
+    *(("cleanup.policy", value) for value in ("delete", "compact,delete")),
+]
 
 
 class Operator:
@@ -133,34 +144,121 @@ def assert_previewed(operator, tables, warning, needs_yes=False):
 
 @pytest.mark.parametrize("command", ["apply", "topic config"])
 @pytest.mark.parametrize(
-    ("old", "new", "warning"),
+    ("old", "new", "warning", "needs_yes"),
     [
-        ({}, {"retention.ms": "1"}, RECORD_COUNT),
-        ({}, {"cleanup.policy": "compact"}, "compact"),
-        ({"deletion.protection": "true"}, {"deletion.protection": "false"}, "deletion.protection"),
-        ({"queue.protection": "true"}, {"queue.protection": "false"}, "queue.protection"),
-        ({"value.schema.validation": "id"}, {"value.schema.validation": "none"}, "validation"),
+        ({}, {"retention.ms": "1"}, RECORD_COUNT, True),
+        ({}, {"retention.ms": "86400000"}, "none now", False),
+        ({}, {"retention.bytes": "1"}, "none now", False),
+        ({}, {"cleanup.policy": "compact"}, "compact", True),
+        ({"deletion.protection": "true"}, {"deletion.protection": "false"}, "protection", False),
+        ({"queue.protection": "true"}, {"queue.protection": "false"}, "queue.protection", True),
+        ({"value.schema.validation": "id"}, {"value.schema.validation": "none"}, "valid", False),
         (
             {"remote.storage.enable": "true"},
             {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"},
             "remote.log.delete.on.disable",
+            True,
         ),
     ],
-    ids=["retention", "compaction", "deletion", "queue", "validation", "remote"],
+    ids=["retention", "later", "size", "compaction", "deletion", "queue", "validation", "remote"],
 )
-def test_a_script_is_warned_of_a_destructive_config(admin, name, command, old, new, warning):
+def test_a_script_needs_yes_only_if_a_config_puts_records_at_risk(
+    admin, name, command, old, new, warning, needs_yes
+):
     admin.create_topic(name)
     admin.run("apply --non-destructive", topic_file(name, old))
+    yes = " -y" if needs_yes else ""
     if command == "apply":
-        assert_previewed(admin, topic_file(name, new), warning)
-        warnings = admin.run("apply", topic_file(name, new))
+        assert_previewed(admin, topic_file(name, new), warning, needs_yes)
+        warnings = admin.run(f"apply{yes}", topic_file(name, new))
     else:
         line = f"topic config {name}" + "".join(f" --set {key}={new[key]}" for key in new)
         assert re.search(warning, admin.run(f"{line} --dry-run"))
+        if needs_yes:
+            admin.run(line, code=2)
         assert admin.configs(name) == old
-        warnings = admin.run(line)
+        warnings = admin.run(line + yes)
     assert re.search(f"{name}.*{warning}", warnings)
     assert admin.configs(name) == new
+
+
+@pytest.mark.parametrize("config", [{"retention.ms": "-1"}, {"cleanup.policy": "compact"}], ids=str)
+def test_an_omitted_config_needs_yes_even_if_the_records_are_recent(admin, name, config):
+    admin.create_topic(name, config)
+    assert_previewed(admin, topic_file(name, {}), RECORD_COUNT, needs_yes=True)
+    admin.run(f"topic config {name} --delete {next(iter(config))}", code=2)
+    assert admin.configs(name) == config
+
+
+@pytest.mark.parametrize(("ahead_s", "retention", "deleted"), [(1800, 1, True), (-7200, "1h", False)])
+def test_the_preview_goes_by_append_times(admin, name, ahead_s, retention, deleted):
+    admin.run(f"topic create {name}")
+    line = json.dumps({"value": "v", "timestamp": int((time.time() + ahead_s) * 1000)})
+    admin.cli.run("produce", name, "--json", stdin=f"{line}\n" * RECORDS)
+    change = f"topic config {name} --set retention.ms={retention}"
+    warnings = admin.run(change, code=2 if deleted else 0)
+    assert re.search(RECORD_COUNT if deleted else "none now", warnings)
+
+
+def test_resuming_retention_needs_yes_if_it_deletes_records(admin, name):
+    admin.create_topic(name)
+    admin.run(f"topic mode {name} --read-only -y")
+    admin.run(f"topic config {name} --set retention.ms=1 -y")
+    assert re.search(RECORD_COUNT, admin.run(f"topic mode {name} --writable", code=2))
+    assert len(admin.cli.consume(name)) == RECORDS
+
+
+def test_a_standalone_broker_keeps_the_records_of_its_earlier_run(pytestconfig, tmp_path):
+    binary, file = pytestconfig.getoption("binary"), tmp_path / "topics.toml"
+    address = f"127.0.0.1:{free_port()}"
+    env = {"TIDELOG_LISTENER_CLIENT_BIND": address}
+    for listener in ("KAFKA", "AMQP", "SQS", "CONSOLE", "REGISTRY", "HTTP"):
+        env[f"TIDELOG_LISTENER_{listener}_BIND"] = f"127.0.0.1:{free_port()}"
+    command = [binary, "standalone", "--dir", tmp_path / "data", "--apply", file]
+    cli = Cli(binary, address)
+    file.write_text(to_toml(topic_file("ledger", {"retention.ms": -1})))
+    with Process(command, tmp_path / "first", env) as broker:
+        broker.wait_until(lambda: cli.succeeds("topic", "describe", "ledger"), "the topic")
+        cli.run("produce", "ledger", stdin="entry\n")
+        broker.stop()
+    file.write_text(to_toml(topic_file("ledger", {})))
+    refused = run(command, check=False, env=env)
+    assert refused.returncode == 2 and "pass -y" in refused.stderr, refused.stderr
+
+
+@pytest.mark.parametrize("seed", range(FIRST_SEED, END_SEED))
+def test_no_record_is_deleted_without_consent(owner, seed):
+    """A script changes random configs in every way, and never passes -y."""
+    rng = random.Random(seed)
+    topics = {f"topic-{n}": rng.choice(KEEPING) for n in range(3)} | {"empty": {}}
+    owner.create_topic("canary", {"retention.ms": 1, "cleanup.policy": "delete"})
+    for topic, configs in topics.items():
+        owner.run("apply", topic_file(topic, {"segment.bytes": 4096} | configs))
+        for _ in range(3 if topic != "empty" else 0):
+            owner.cli.run("produce", topic, "-k", unique("key"), stdin=f"{'x' * 4096}\n")
+    for _ in range(20):
+        topic, (key, value) = rng.choice(list(topics)), rng.choice(CHANGES)
+        line, tables = rng.choice(
+            [
+                (f"topic config {topic} --set {key}={value}", {}),
+                (f"topic config {topic} --delete {key}", {}),
+                (f"topic defaults --set {key}={value}", {}),
+                ("apply -f -", topic_file(topic, {key: value})),
+                ("apply -f -", {"defaults": {"topic_configs": {key: value}}}),
+            ]
+        )
+        before = owner.state()
+        done = run([*owner.cli.command, *shlex.split(line)], to_toml(tables), check=False)
+        print(line, tables, done.returncode, done.stderr)
+        if done.returncode != 0:
+            assert done.returncode == 2 and "pass -y" in done.stderr
+            assert owner.state() == before
+            assert "empty" not in f"{line} {tables}", "a topic without records needs no consent"
+        # Deleting a new record takes two passes of retention, which reach every topic.
+        owner.fill("canary")
+        wait_until(lambda: not owner.cli.consume("canary"), "a retention pass")
+        for topic in topics.keys() - {"empty"}:
+            assert len(owner.cli.consume(topic)) == 3, topic
 
 
 def test_an_omitted_guard_counts_as_lifted(admin, name):
@@ -221,11 +319,12 @@ def test_a_shorter_default_is_harmless_if_the_files_pin_every_topic(owner):
 @pytest.mark.parametrize(
     ("setting", "value"), [("length_max", 2), ("ttl", "1ms"), ("expires", "1h")]
 )
-def test_a_queue_setting_that_removes_messages_needs_yes_only_in_apply(admin, name, setting, value):
+def test_a_queue_setting_that_removes_messages_needs_yes(admin, name, setting, value):
     admin.create_queue(name)
     tables = queue_file(name, {setting: value})
     assert_previewed(admin, tables, f"{name}.*{setting}", needs_yes=True)
-    assert setting in admin.run(f"queue config {name} --set {setting}={value}")
+    admin.run(f"queue config {name} --set {setting}={value}", code=2)
+    assert setting in admin.run(f"queue config {name} --set {setting}={value} -y")
     assert admin.run("diff", tables) == ""
 
 
@@ -257,9 +356,16 @@ def test_a_new_topic_protects_the_queue_of_its_name(admin, name, ordered, partit
 
 
 def test_a_new_unprotected_queue_gets_a_warning(admin, name):
+    tables = {"queue": [{"name": f"{name}-jobs", "topic": name}]}
+    admin.create_topic(name, {"retention.ms": "1d"})
+    assert "protect" in admin.run("apply", tables)
+    assert list(admin.configs(name)) == ["retention.ms"]
+
+
+def test_a_first_limit_on_the_topic_of_a_queue_needs_yes(admin, name):
     admin.create_topic(name)
-    assert "protect" in admin.run("apply", {"queue": [{"name": f"{name}-jobs", "topic": name}]})
-    assert admin.configs(name) == {}
+    assert admin.run("apply", {"queue": [{"name": f"{name}-jobs", "topic": name}]}) == ""
+    assert "unfinished" in admin.run(f"topic config {name} --set retention.ms=30d", code=2)
 
 
 def test_stray_defaults_are_pruned_only_on_request(owner):
@@ -323,6 +429,14 @@ def test_an_acl_may_name_a_bare_user_and_warns_of_an_unknown_one(admin, name):
     warnings = admin.run("apply", tables)
     assert "alcie" in warnings and "alice" not in warnings
     assert admin.run("diff", {"acl": [read_acl("User:alice", name)]}) == ""
+
+
+@pytest.mark.parametrize("topic", ["orders ", "orders\u00a0", "orders;payments"])
+def test_an_acl_that_can_match_no_topic_is_refused(admin, name, topic):
+    before = admin.state()
+    assert "orders" in admin.cli.error("acl", "deny", "alice", "--consume", topic)
+    admin.run("apply", topic_file(name, {}) | {"acl": [read_acl("alice", topic)]}, code=1)
+    assert admin.state() == before
 
 
 def test_a_flag_replaces_the_replication_factor_of_the_files(admin, name):

@@ -87,7 +87,7 @@ def test_a_lower_limit_dead_letters_the_waiting_records(cli):
     receive = ["queue", "receive", f"{queue}.dlq", "--wait", f"{TIMEOUT_S:.0f}s"]
     cli.run("queue", "create", queue)
     cli.run("queue", "send", queue, "first", "second", "third")
-    cli.run("queue", "config", queue, "--set=length_max=1")
+    cli.run("queue", "config", queue, "--set=length_max=1", "-y")
     assert cli.run(*receive, "-n", 2).split() == ["first", "second"]
-    cli.run("queue", "config", queue, "--set=ttl=1s")
+    cli.run("queue", "config", queue, "--set=ttl=1s", "-y")
     assert cli.run(*receive, "-n", 1).split() == ["third"]

@@ -227,7 +227,7 @@ pub(super) fn position_text(position: Spec) -> String {
         Spec::Offset(offset) => offset.to_string(),
         Spec::TimeMs(time) => format!("@{}", format::time(time)),
         START => "start".to_owned(),
-        Spec::Bound(_) => "end".to_owned(),
+        Spec::Bound(_) | Spec::Retention(_) => "end".to_owned(),
     }
 }
 

@@ -14,8 +14,8 @@ pub(crate) enum Risks {
 }
 
 impl Risks {
-    /// A change also works without a preview: on brokers of an earlier release, or for a caller who may alter
-    /// what it may not describe.
+    /// With consent, a change also works without a preview, as for a caller who may alter what it may not
+    /// describe.
     pub(crate) async fn of(client: &Client, changes: &ChangeSet) -> Result<Self, Failure> {
         match client.preview(changes).await.map_err(Failure::from) {
             Err(failure) if failure.is(ErrorCode::Unsupported) || failure.is_denied() => {
@@ -44,11 +44,15 @@ impl Risks {
         }
     }
 
-    /// Asks on a terminal. A script continues, because it has named the change itself.
-    pub(crate) fn confirm_on_terminal(&self, globals: &Globals) -> Result<(), Failure> {
-        self.summary()
-            .filter(|_| is_interactive())
-            .map_or(Ok(()), |summary| confirm(globals, &format!("this {summary}")))
+    /// Asks for the consent that the change needs.
+    pub(crate) fn confirm(&self, globals: &Globals) -> Result<(), Failure> {
+        self.question().map_or(Ok(()), |summary| confirm(globals, &format!("this {summary}")))
+    }
+
+    /// The [`Risks::summary`], if the user must confirm it. A terminal asks about every risk. A script
+    /// needs `-y` only if stored records are at risk, or may be.
+    pub(crate) fn question(&self) -> Option<String> {
+        self.summary().filter(|_| is_interactive() || self.may_have(|risk| risk.needs_consent))
     }
 
     /// Completes "this ...", unless the change is known to be harmless.

@@ -47,6 +47,11 @@ pub(crate) async fn resolve(
             let found = find_time(partition, view, Timestamp(*time)).await?;
             Ok(found.map_or(end, |(offset, _)| offset.min(end)))
         }
+        Spec::Retention(limits) => {
+            let oldest = limits.appended_before_ms.map(Timestamp);
+            let kept = partition.first_retained(oldest, limits.bytes).await;
+            Ok(kept.map_err(|err| read_error(&err))?.clamp(log_start, high_watermark))
+        }
         Spec::Bound(bound) => match OffsetBound::try_from(*bound) {
             Ok(OffsetBound::Earliest) => Ok(log_start),
             Ok(OffsetBound::Latest) => Ok(visible_end(partition, &view, isolation)),

@@ -11,8 +11,10 @@ use super::Finding;
 use crate::auth::{Operation, Resource};
 use crate::cluster::rejected;
 use crate::config::CertificatePrincipal;
+use crate::queues::calls::handover::inherited_routes;
 use crate::queues::calls::route_users::resolve;
 use crate::queues::rights::{Ends, Rights, describe};
+use crate::security::calls::acls::add_acl;
 use crate::security::policy::Action;
 use crate::{Error, Session};
 
@@ -35,6 +37,15 @@ pub(super) fn compare(
     let after = Rights { config: before.config, tables: Arc::new(tables) };
     let mut findings = lost_duties(session, &before, &after);
     let mut new_users = BTreeMap::new();
+    for name in &request.deleted_users {
+        for (route, heir) in inherited_routes(session, machine, name) {
+            if new_users.len() < ROUTES_MAX {
+                let text = format!("this hands {} to User:{}", describe(machine, route), heir.user);
+                findings.push(Finding::new("route", route.source(), text, None));
+            }
+            new_users.insert(route.id(), Some(heir));
+        }
+    }
     for change in &request.route_users {
         let (id, user) = resolve(session, change.clone())?;
         new_users.insert(id, user);
@@ -60,8 +71,7 @@ pub(super) fn compare(
 }
 
 fn changes(request: &PreviewChangesRequest) -> Result<Vec<SecurityChange>, Error> {
-    let created =
-        request.created_acls.iter().map(|acl| acl.clone().try_into().map(SecurityChange::AddAcl));
+    let created = request.created_acls.iter().cloned().map(add_acl);
     let deleted = request
         .deleted_acls
         .iter()

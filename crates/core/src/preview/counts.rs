@@ -7,6 +7,7 @@ use tidelog_proto::v1::list_offsets_result::Result as Listed;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     ChangeRisk, ListOffsetsItem, ListOffsetsRequest, OffsetBound, OffsetSpec, QueuePartition,
+    RetentionLimits,
 };
 use tidelog_types::{Timestamp, TopicId, plural};
 use tokio::time::{Instant, timeout_at};
@@ -22,15 +23,18 @@ const CONCURRENCY: usize = 16;
 /// A message that would expire this soon counts as affected, because an operator could not react in time.
 const EXPIRY_HORIZON_MS: i64 = 60 * 60 * 1_000;
 
+/// A record that retention would delete this soon counts as deleted at once.
+const RETENTION_HORIZON_MS: i64 = 60 * 1_000;
+
 /// What to count for a risk.
 #[derive(Debug)]
 pub(super) enum Count {
     /// All records of a topic, of which some may be deleted.
     Records(TopicId),
-    /// The records of a topic whose timestamps are older than this.
+    /// The records that retention deletes at once with this `retention.ms`.
     OlderThan(TopicId, Duration),
-    /// All records of a topic that will be deleted.
-    DeletedTopic(TopicId),
+    /// The records that retention deletes at once with this `retention.bytes`.
+    BeyondSize(TopicId, u64),
     /// All records of a topic, which its first queue gets. Without any, there is no risk.
     Backlog(TopicId),
     /// The unfinished messages of a queue that will be deleted, while its topic stays.
@@ -73,17 +77,12 @@ async fn complete_one(
         Count::Messages { is_dropped: false, .. } | Count::Backlog(_) if !affects_some => {
             return None;
         }
-        Count::Messages { .. } | Count::DeletedTopic(_) => risk.needs_consent = affects_some,
-        _ => {}
+        _ => risk.needs_consent = affects_some,
     }
-    risk.message += &match (risk.records, count) {
-        (None, _) => " (not counted in time)".to_owned(),
-        (Some(0), Count::OlderThan(..)) => " (none now, by their timestamps)".to_owned(),
-        (Some(0), _) => " (none now)".to_owned(),
-        (Some(records), Count::OlderThan(..)) => {
-            format!(" (about {} now)", plural(records, "record"))
-        }
-        (Some(records), _) => format!(" (up to {} now)", plural(records, "record")),
+    risk.message += &match risk.records {
+        None => " (not counted in time)".to_owned(),
+        Some(0) => " (none now)".to_owned(),
+        Some(records) => format!(" (up to {} now)", plural(records, "record")),
     };
     Some(risk)
 }
@@ -92,12 +91,17 @@ impl Count {
     async fn run(&self, session: &Session) -> Option<u64> {
         let now = session.core.now();
         match self {
-            Self::Records(topic) | Self::DeletedTopic(topic) | Self::Backlog(topic) => {
+            Self::Records(topic) | Self::Backlog(topic) => {
                 records_before(session, *topic, Spec::Bound(OffsetBound::Latest.into())).await
             }
             Self::OlderThan(topic, age) => {
-                let cutoff = now.0.saturating_sub(age.as_millis().try_into().ok()?);
-                records_before(session, *topic, Spec::TimeMs(cutoff.max(0))).await
+                let oldest = Timestamp(now.0 + RETENTION_HORIZON_MS).saturating_sub(*age);
+                let limits = RetentionLimits { appended_before_ms: Some(oldest.0), bytes: None };
+                records_before(session, *topic, Spec::Retention(limits)).await
+            }
+            Self::BeyondSize(topic, bytes) => {
+                let limits = RetentionLimits { appended_before_ms: None, bytes: Some(*bytes) };
+                records_before(session, *topic, Spec::Retention(limits)).await
             }
             Self::Unfinished(queue) => {
                 let partitions = progress(session, queue).await?;

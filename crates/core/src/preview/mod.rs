@@ -3,7 +3,7 @@
 //!
 //! The changes are applied to a copy of the metadata. `topics`, `queues` and `access` compare the effective
 //! values before and after, so it does not matter which change causes a difference. `counts` then asks the
-//! partitions' leaders how many records are affected.
+//! partitions' leaders how many records are affected. A change needs consent unless that number is zero.
 
 mod access;
 mod counts;
@@ -80,10 +80,7 @@ fn find(
         .live_topics()
         .filter(|topic| !request.defaults.is_empty() || named.contains(&topic.id))
     {
-        let mut found = topics::compare(states, topic);
-        found
-            .iter_mut()
-            .for_each(|finding| finding.risk.needs_consent = !named.contains(&topic.id));
+        let found = topics::compare(states, topic);
         if session.may_describe(Resource::Topic(topic.name.as_str())) {
             findings.extend(found);
         } else {

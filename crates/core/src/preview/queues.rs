@@ -159,13 +159,14 @@ fn expiry(states: States<'_>, before: Option<&Queue>, after: &Queue) -> Option<(
         }
         None => return None,
     };
-    let takes_topic =
-        |machine: &Machine| after.owns_topic && machine.check_deletable(after.topic).is_ok();
+    let takes_topic = |machine: &Machine| {
+        after.owns_topic && !after.shares_topic && machine.check_deletable(after.topic).is_ok()
+    };
     if takes_topic(states.after) && (is_sooner || !takes_topic(states.before)) {
         let topic = &states.before.topic(after.topic)?.name;
         return Some((
             format!("{cause}, and with it the topic {topic}"),
-            Count::DeletedTopic(after.topic),
+            Count::Records(after.topic),
         ));
     }
     (is_sooner && before.is_some()).then(|| (cause, Count::Unfinished(after.name.clone())))

@@ -30,12 +30,11 @@ pub(crate) fn compare(states: States<'_>, topic: &Topic) -> Vec<Finding> {
     let Some((before, after)) = configs.filter(|_| !topic.id.is_internal()) else {
         return Vec::new();
     };
-    let mut harms = retention(topic, &before, &after);
+    let mut harms = retention(states, topic, &before, &after);
     harms.extend(compaction(topic, &before, &after));
     harms.extend(tiering(states, topic));
-    harms.extend(
-        protection(states, topic).into_iter().chain(guards(states, topic)).map(|text| (text, None)),
-    );
+    harms.extend(protection(states, topic).map(|text| (text, Some(Count::Records(topic.id)))));
+    harms.extend(guards(states, topic).into_iter().map(|text| (text, None)));
     let name = QualifiedName::new("", topic.name.as_str());
     let finding = |(text, count)| {
         Finding::new("topic", &name, format!("topic {}: {text}", topic.name), count)
@@ -55,7 +54,7 @@ pub(super) fn resumed_retention(machine: &Machine, topic: &Topic) -> Vec<Finding
         .map(|age| (format!("retention.ms={}", time(age)), Count::OlderThan(topic.id, age)));
     let by_size = config
         .retention_bytes
-        .map(|bytes| (format!("retention.bytes={bytes}"), Count::Records(topic.id)));
+        .map(|bytes| (format!("retention.bytes={bytes}"), Count::BeyondSize(topic.id, bytes)));
     let name = QualifiedName::new("", topic.name.as_str());
     let finding = |(limit, count)| {
         Finding::new(
@@ -68,7 +67,19 @@ pub(super) fn resumed_retention(machine: &Machine, topic: &Topic) -> Vec<Finding
     by_age.into_iter().chain(by_size).map(finding).collect()
 }
 
-fn retention(topic: &Topic, before: &TopicConfig, after: &TopicConfig) -> Harms {
+/// A user who sets a limit for a topic has chosen the fate of the records that reach it later, so only
+/// those that it deletes at once are at risk. A limit that the topic inherits, for example because a file
+/// omits the config, puts every stored record at risk.
+fn retention(
+    states: States<'_>,
+    topic: &Topic,
+    before: &TopicConfig,
+    after: &TopicConfig,
+) -> Harms {
+    let count = |name, expired| match is_chosen(states, topic, name) {
+        true => Some(expired),
+        false => Some(Count::Records(topic.id)),
+    };
     let mut harms = Vec::new();
     if let Some(age) = after.retention.filter(|_| is_tighter(before.retention, after.retention)) {
         let unlimited = if before.compaction.is_some() {
@@ -79,7 +90,7 @@ fn retention(topic: &Topic, before: &TopicConfig, after: &TopicConfig) -> Harms 
         let from = before.retention.map_or(unlimited.to_owned(), time);
         harms.push((
             format!("retention.ms falls from {from} to {}, which deletes older records", time(age)),
-            Some(Count::OlderThan(topic.id, age)),
+            count("retention.ms", Count::OlderThan(topic.id, age)),
         ));
     }
     if let Some(bytes) =
@@ -90,10 +101,23 @@ fn retention(topic: &Topic, before: &TopicConfig, after: &TopicConfig) -> Harms 
             format!(
                 "retention.bytes falls from {from} to {bytes}, which deletes the oldest records"
             ),
-            Some(Count::Records(topic.id)),
+            count("retention.bytes", Count::BeyondSize(topic.id, bytes)),
         ));
     }
     harms
+}
+
+/// Whether the changes give the topic a new value of its own for this config. A copy of a new default
+/// does not count: `apply` makes those, to change a topic and the defaults in one step.
+fn is_chosen(States { before, after }: States<'_>, topic: &Topic, name: &str) -> bool {
+    let find = |machine: &Machine| {
+        let configs = machine.scoped_configs(ConfigScope::Topic(topic.id))?;
+        configs.into_iter().find(|config| config.spec.name() == name)
+    };
+    find(before).zip(find(after)).is_some_and(|(old, new)| {
+        let copies_default = new.cluster != old.cluster && new.topic == new.cluster;
+        new.topic.is_some() && new.topic != old.topic && !copies_default
+    })
 }
 
 fn compaction(topic: &Topic, before: &TopicConfig, after: &TopicConfig) -> Harms {
@@ -116,7 +140,7 @@ fn compaction(topic: &Topic, before: &TopicConfig, after: &TopicConfig) -> Harms
                     time(from),
                     time(to)
                 ),
-                None,
+                Some(Count::Records(topic.id)),
             )
         })
         .collect()
@@ -124,13 +148,18 @@ fn compaction(topic: &Topic, before: &TopicConfig, after: &TopicConfig) -> Harms
 
 fn tiering(States { before, after }: States<'_>, topic: &Topic) -> Option<(String, Option<Count>)> {
     match (before.tier_policy(topic.id).mode, after.tier_policy(topic.id).mode) {
-(TierMode::On | TierMode::Off, TierMode::Deleting) if before.may_have_objects(topic.id) => {
-let text = "remote.log.delete.on.disable deletes its uploads, and with them all evicted records";
-Some((text.to_owned(), Some(Count::Records(topic.id))))
-}
-(TierMode::On, TierMode::Off) => Some(("remote.storage.enable or remote.log.copy.disable stops its uploads, so new records have no backup".to_owned(), None)),
-_ => None,
-}
+        (TierMode::On | TierMode::Off, TierMode::Deleting) if before.may_have_objects(topic.id) => {
+            let text = "remote.log.delete.on.disable deletes its uploads, and with them all \
+                        evicted records";
+            Some((text.to_owned(), Some(Count::Records(topic.id))))
+        }
+        (TierMode::On, TierMode::Off) => {
+            let text = "remote.storage.enable or remote.log.copy.disable stops its uploads, so new \
+                        records have no backup";
+            Some((text.to_owned(), None))
+        }
+        _ => None,
+    }
 }
 
 fn protection(States { before, after }: States<'_>, topic: &Topic) -> Option<String> {
@@ -141,7 +170,7 @@ fn protection(States { before, after }: States<'_>, topic: &Topic) -> Option<Str
     let is_lifted = protected(after) < protected(before)
         || (is_set(before) && !is_set(after) && protected(after) == 0);
     is_lifted.then(|| {
-        "queue.protection ends, which lets retention delete unfinished messages".to_owned()
+        "its own retention or queue.protection lets retention delete unfinished messages".to_owned()
     })
 }
 

@@ -9,6 +9,7 @@ use tidelog_types::{Offset, Timestamp};
 use tokio::sync::oneshot;
 
 use super::Partition;
+use super::read::ReadError;
 use super::sequencing::requests::ControlRequest;
 use super::settings::{LatestConfigs, PartitionConfig};
 use crate::replica::leadership::Role;
@@ -62,25 +63,59 @@ impl Partition {
         }
     }
 
-    /// The offset below which the limits allow records to be deleted, in both tiers. Each offset counts
-    /// once towards `bytes`.
+    /// The first offset that retention would keep if it deleted the records that were appended before
+    /// `oldest`, and those beyond `bytes`. Protected queues may keep more.
+    ///
+    /// # Errors
+    /// If the object store fails.
+    pub async fn first_retained(
+        &self,
+        oldest: Option<Timestamp>,
+        bytes: Option<u64>,
+    ) -> Result<Offset, ReadError> {
+        let (now, age) = (oldest.unwrap_or(Timestamp(i64::MIN)), oldest.map(|_| Duration::ZERO));
+        let remote = self.expired_remotely(now, age, bytes).await;
+        let remote = remote.map_err(|err| ReadError::Storage(err.to_string()))?;
+        // Retention closes the active segment once all its records have expired.
+        let active = self.replica.log.segments().pop().filter(|active| active.append_time < now);
+        let closed = self.expired_in_both_tiers(remote, now, age, bytes);
+        Ok(closed.max(active.map(|active| active.end_offset)).unwrap_or_default())
+    }
+
+    /// The offset below which the limits allow records to be deleted.
     fn expired(&self, now: Timestamp, age: Option<Duration>, bytes: Option<u64>) -> Option<Offset> {
-        let remote = self.remote.as_ref().zip(self.archived()).and_then(|(remote, archive)| {
-            // A segment that is partly uploaded is left out, because its share is only an estimate.
-            let later = self
-                .replica
-                .log
-                .segments()
-                .into_iter()
-                .filter(|segment| segment.base_offset >= archive.extent.end);
-            let total = archive.extent.bytes + later.map(|segment| segment.bytes).sum::<u64>();
-            let excess = bytes.map_or(0, |bytes| total.saturating_sub(bytes));
-            // Other partitions must not wait for the store. The next check finds the download done.
-            remote
-                .expired(&archive, age.map(|age| now.saturating_sub(age)), excess)
-                .now_or_never()?
-                .ok()?
-        });
+        // Other partitions must not wait for the store. The next check finds the download done.
+        let remote = self.expired_remotely(now, age, bytes).now_or_never();
+        self.expired_in_both_tiers(remote.and_then(Result::ok).flatten(), now, age, bytes)
+    }
+
+    /// The end of the uploaded records that are beyond the limits. Each offset counts once towards
+    /// `bytes`.
+    async fn expired_remotely(
+        &self,
+        now: Timestamp,
+        age: Option<Duration>,
+        bytes: Option<u64>,
+    ) -> Result<Option<Offset>, tidelog_remote::Error> {
+        let Some((remote, archive)) = self.remote.as_ref().zip(self.archived()) else {
+            return Ok(None);
+        };
+        // A segment that is partly uploaded is left out, because its share is only an estimate.
+        let segments = self.replica.log.segments().into_iter();
+        let later = segments.filter(|segment| segment.base_offset >= archive.extent.end);
+        let total = archive.extent.bytes + later.map(|segment| segment.bytes).sum::<u64>();
+        let excess = bytes.map_or(0, |bytes| total.saturating_sub(bytes));
+        remote.expired(&archive, age.map(|age| now.saturating_sub(age)), excess).await
+    }
+
+    /// Adds the local segments that are beyond the limits to `remote`, the end of such uploads.
+    fn expired_in_both_tiers(
+        &self,
+        remote: Option<Offset>,
+        now: Timestamp,
+        age: Option<Duration>,
+        bytes: Option<u64>,
+    ) -> Option<Offset> {
         // Placeholders have the time of their restore, so only the archive knows the age of their records.
         let restored_end = self.archive().adopted.map(|(end, _)| end);
         if remote.max(Some(self.progress.borrow().log_start)) < restored_end {

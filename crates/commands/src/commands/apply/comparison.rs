@@ -2,6 +2,7 @@
 
 use tidelog_client::{Client, ErrorCode};
 use tidelog_types::FeatureLevel;
+use tidelog_types::partitioner::KEY_HASH_CONFIG;
 
 use super::args::DiffArgs;
 use super::defaults::{self, TopicDefaults};
@@ -49,7 +50,11 @@ impl<'a> Comparison<'a> {
             {
                 queue_topics::complete(pair, *role, &inherited);
             }
-            if pair.existing.is_some() {
+            if let Some(existing) = &pair.existing {
+                // The broker sets this config by itself, and stored keys depend on it.
+                if let Some(hash) = existing.configs.get(KEY_HASH_CONFIG) {
+                    pair.declared.configs.entry(KEY_HASH_CONFIG.to_owned()).or_insert(hash.clone());
+                }
                 others.changes.topic(&pair.declared.name, cluster::pinned_changes(pair, &defaults));
             }
         }
@@ -59,6 +64,14 @@ impl<'a> Comparison<'a> {
     pub(super) fn differences(&self) -> impl Iterator<Item = Difference> {
         let topics = self.topics.iter().flat_map(Pair::differences);
         self.defaults.differences.iter().cloned().chain(topics).chain(self.others.differences())
+    }
+
+    /// Whether the files change a default, an existing topic or a queue.
+    pub(super) fn changes_existing(&self) -> bool {
+        let mut existing = self.topics.iter().filter(|pair| pair.existing.is_some());
+        !self.defaults.differences.is_empty()
+            || existing.any(|pair| !pair.differences().is_empty())
+            || self.others.differences().any(|difference| difference.kind == "queue")
     }
 
     /// Validates the changes, and returns what they put at risk.

@@ -30,7 +30,7 @@ pub(super) struct Pair {
 /// One setting that differs between the file and the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Difference {
-    kind: &'static str,
+    pub(super) kind: &'static str,
     name: String,
     /// The name again, if the resource is a topic.
     #[serde(skip_serializing_if = "Option::is_none")]

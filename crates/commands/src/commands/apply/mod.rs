@@ -105,11 +105,9 @@ async fn check(globals: &Globals, comparison: &mut Comparison<'_>) -> Result<Ris
 }
 
 fn ask(globals: &Globals, comparison: &Comparison<'_>, risks: &Risks) -> Result<(), Failure> {
-    let needs_consent = match risks {
-        Risks::Known(risks) => risks.iter().any(|risk| risk.needs_consent),
-        Risks::Unknown(_) => !comparison.defaults.differences.is_empty(),
-    };
-    let destruction = risks.summary().filter(|_| needs_consent || is_interactive());
+    // Without a preview, a script may still create resources and change access.
+    let is_harmless = matches!(risks, Risks::Unknown(_)) && !comparison.changes_existing();
+    let destruction = risks.question().filter(|_| !is_harmless);
     let consequence = consequence(&comparison.topics, destruction, is_interactive());
     consequence
         .into_iter()
@@ -163,8 +161,7 @@ fn print_warnings(color: Color, pairs: &[Pair], risks: &Risks) {
 }
 
 /// Describes the changes that the user must confirm: added partitions, and configs that are reset
-/// to their defaults. A reset needs confirmation only on a terminal, so that existing scripts keep
-/// working. They reset a config by deleting it from the file, and don't pass `-y`.
+/// to their defaults. A reset that puts no record at risk needs confirmation only on a terminal.
 fn consequence(
     pairs: &[Pair],
     destruction: Option<String>,

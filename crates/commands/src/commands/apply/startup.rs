@@ -8,7 +8,7 @@ use super::args::{DiffArgs, Pruning};
 use super::check;
 use super::comparison::Comparison;
 use super::input::{self, Declarations};
-use crate::terminal::{Exit, Failure, Globals, plural, warn};
+use crate::terminal::{Exit, Failure, Globals, confirm_local, plural, warn};
 
 /// Files that have been read, and checked as far as that is possible without a cluster.
 pub(crate) struct StartupFiles(Declarations);
@@ -37,12 +37,15 @@ impl StartupFiles {
 
     /// Makes a single broker match the files. Prints nothing on stdout.
     ///
-    /// It warns about risks, but does not ask: the data is a test's, and a container cannot respond.
+    /// It asks only if the files put records at risk that an earlier run has stored.
     pub(crate) async fn apply(self, globals: &Globals, client: &Client) -> Result<(), Failure> {
         let pruning = Pruning::default();
         let args = DiffArgs { files: Vec::new(), replication_factor: Some(1), pruning };
         let mut comparison = Comparison::new(client, self.0, &args).await?;
         let risks = check(globals, &mut comparison).await?;
+        if risks.may_have(|risk| risk.needs_consent) {
+            confirm_local(globals, "the files put stored records at risk, as listed above")?;
+        }
         let (_, outcomes) = comparison.run(&risks).await;
         outcomes.finish().map(drop).map_err(|failure| failure.exit(Exit::Failed))
     }

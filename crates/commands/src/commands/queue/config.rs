@@ -44,7 +44,7 @@ pub(super) async fn run(
         let risks = Risks::of(client, ChangeSet::default().queue(&queue, change.clone())).await?;
         risks.warn(globals);
         if !args.dry_run {
-            risks.confirm_on_terminal(globals)?;
+            risks.confirm(globals)?;
             settings = queue.configure(change).await?.after.settings;
         }
     }

@@ -73,7 +73,7 @@ async fn change(
     match single(&args.topics) {
         _ if args.changes.dry_run => {}
         Some(topic) => {
-            risks.confirm_on_terminal(globals)?;
+            risks.confirm(globals)?;
             client.admin().alter_configs(topic, changes).await?;
         }
         None => {

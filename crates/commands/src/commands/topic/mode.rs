@@ -33,7 +33,7 @@ pub(super) async fn run(globals: &Globals, args: &ModeArgs) -> Result<ExitCode, 
         let risks = Risks::of(&client, &changes).await?;
         risks.warn(globals);
         match is_single {
-            true => risks.confirm_on_terminal(globals)?,
+            true => risks.confirm(globals)?,
             false => confirm(globals, &format!("this makes {} writable", summarize(&topics)))?,
         }
     }
