@@ -124,9 +124,7 @@ impl ActiveQueue {
         if let Err(err) = served.await {
             debug!(queue = %self.backlog.queue().name, %err, "cannot read a queue's records");
             self.resume_at = Some(Instant::now() + READ_RETRY_DELAY);
-            if cx.partition.is_remote(self.backlog.table().first_unfinished()) {
-                return self.fail_waits(err, responses);
-            }
+            return self.fail_waits(cx, err, responses);
         }
         self.is_drained = self.resume_at.is_none()
             && self.sorting_since.is_none()
@@ -135,12 +133,13 @@ impl ActiveQueue {
         self.end_waits(cx, responses);
     }
 
-    /// Ends the waits with an error, because "no records" would be false while they are in the object store.
-    fn fail_waits(&mut self, cause: Error, responses: &mut Vec<Response>) {
+    /// Ends the waits with an error, because "no records" would be false while they cannot be read.
+    fn fail_waits(&mut self, cx: &Context, cause: Error, responses: &mut Vec<Response>) {
+        let is_remote = cx.partition.is_remote(self.backlog.table().first_unfinished());
         let is_downloading = cause.error_code() == Ok(ErrorCode::OffsetNotAvailable);
-        let overtime = if is_downloading { OVERTIME_MAX } else { Duration::ZERO };
-        let error =
-            Error { retriable: true, ..Error::new(ErrorCode::RemoteStorageFailed, cause.message) };
+        let overtime = if is_remote && !is_downloading { Duration::ZERO } else { OVERTIME_MAX };
+        let code = if is_remote { ErrorCode::RemoteStorageFailed } else { ErrorCode::StorageError };
+        let error = Error { retriable: true, ..Error::new(code, cause.message) };
         let now = Instant::now();
         self.release_waiters(responses, &Err(error), |_, waiter| now >= waiter.until + overtime);
     }

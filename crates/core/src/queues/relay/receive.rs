@@ -10,7 +10,7 @@ use prost::Message;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{LeaseOperation, QueueDelivery, Receipt, Record};
 use tidelog_state::metadata::Machine;
-use tidelog_types::Offset;
+use tidelog_types::{ErrorCode, Offset};
 use tokio::time::{Instant, sleep};
 
 use super::{ATTEMPT_TIMEOUT, Target, malformed, settle};
@@ -75,25 +75,38 @@ pub(crate) async fn receive(
     // Skip the guess if its leader seems dead. Never skip a partition that has just reported records:
     // its leader responds to calls, even if it misses its probes.
     let mut next = targets[guess].has_live_leader().then_some(guess);
+    // A failed lease may still hold records, which hides them from later requests. So once a lease has
+    // failed, the call returns records or that error, whatever the partitions report afterwards.
     let (mut failed, mut outcome) = (BTreeSet::new(), Ok(None));
     loop {
         if let Some(index) = next {
             let leased = lease(&targets[index], at_once, Instant::now() + PARTITION_TIMEOUT).await;
-            outcome = leased.map(|leased| found(index, leased));
-            match outcome {
-                Ok(Some(_)) => return outcome,
-                Ok(None) => {}
-                Err(_) => _ = failed.insert(index),
+            match leased {
+                Ok(leased) if leased.is_empty() => {}
+                Ok(leased) => return Ok(Some((index, leased))),
+                Err(error) => {
+                    failed.insert(index);
+                    outcome = Err(error);
+                }
             }
         }
+        // Check the time before asking, so that a partition that reports its records late gets a lease.
+        let is_late = Instant::now() >= until + PARTITION_TIMEOUT;
         next = first_ready(targets, &failed, options, until).await?;
-        if next.is_none() {
-            return Ok(None);
-        } else if Instant::now() >= until + PARTITION_TIMEOUT {
-            // A partition has records, so a failed lease must not look like an empty queue.
-            return outcome;
+        match next {
+            None => return outcome,
+            Some(index) if is_late => return outcome.and(Err(not_leased(&targets[index]))),
+            Some(_) => {}
         }
     }
+}
+
+fn not_leased(Target { partition, queue, .. }: &Target) -> Error {
+    let message = format!(
+        "partition {partition} of queue {} has records, but none was leased in time: try again",
+        queue.name
+    );
+    Error::new(ErrorCode::RequestTimedOut, message)
 }
 
 /// Completes when a call to `targets`, which were all partitions of a queue, should start again
