@@ -19,7 +19,7 @@ from harness.clusters import Tidelog
 from harness.grpcio import EARLIEST
 from harness.processes import TIMEOUT_S, run, wait_until
 from harness.rdkafka import unique
-from pika.exceptions import UnroutableError
+from pika.exceptions import NackError, UnroutableError
 
 ADMIN_TOKEN = f"tl_{secrets.token_hex(8)}_{secrets.token_hex(32)}"
 # The exit code for a missing permission.
@@ -72,6 +72,15 @@ class User:
         """Publishes a mandatory message, and returns whether it reached a queue."""
         with suppress(UnroutableError):
             self.amqp.basic_publish(exchange, key, body, pika.BasicProperties(**properties), True)
+            return True
+        return False
+
+    def is_nacked(self, exchange: str, key: str, body: str) -> bool:
+        """Publishes a mandatory message, and returns whether the broker refused it."""
+        try:
+            self.publish(exchange, key, body)
+        except NackError as error:
+            assert not error.messages, "a nacked message was also returned as unroutable"
             return True
         return False
 

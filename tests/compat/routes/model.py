@@ -3,10 +3,12 @@
 Queues and exchanges have the names that ACLs use, so an exchange is `exchange.NAME`.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 EVERYONE = "*"
+ADMIN = "admin"
 
 
 def is_exchange(resource: str) -> bool:
@@ -37,7 +39,7 @@ class Route(NamedTuple):
 @dataclass
 class Outcome:
     queues: set[str] = field(default_factory=set)
-    # Whether a missing right kept the record from one of its ways.
+    # Whether a missing right kept the record from one of its queues.
     is_blocked: bool = False
 
 
@@ -58,16 +60,22 @@ class Model:
         return sorted(rule for rule in self.rules if rule.covers(user, operation, resource))
 
     def denials(self, user: str, operation: str, resource: str) -> list[Rule]:
-        return [rule for rule in self.covering(user, operation, resource) if rule.is_denial]
+        rules = self.covering(user, operation, resource)
+        return [rule for rule in rules if rule.is_denial and user != ADMIN]
 
     def allows(self, user: str, operation: str, resource: str) -> bool:
         right = (user, operation, resource)
-        return user in self.users and bool(self.covering(*right)) and not self.denials(*right)
+        is_granted = user in self.users and bool(self.covering(*right))
+        return user == ADMIN or (is_granted and not self.denials(*right))
 
     def works(self, route: Route) -> bool:
         return all(self.allows(route.user, *right) for right in route.rights())
 
     def delete_user(self, user: str) -> None:
+        """Deletes a user as the administrator, who inherits the routes that work."""
+        self._hand_over(self.bindings, user)
+        self._hand_over(self.alternates, user)
+        self._hand_over(self.dead_letters, user)
         self.users.remove(user)
         self.rules = {rule for rule in self.rules if rule.user != user}
 
@@ -78,21 +86,8 @@ class Model:
 
     def publish(self, resource: str, key: str) -> Outcome:
         """Follows a record through direct exchanges, which must not form a cycle."""
-        if not is_exchange(resource):
-            return Outcome({resource})
-        routes = [
-            route
-            for (source, _, bound_key), route in self.bindings.items()
-            if (source, bound_key) == (resource, key)
-        ]
-        if resource in self.alternates and not any(map(self.works, routes)):
-            routes.append(self.alternates[resource])
-        outcome = Outcome(is_blocked=not all(map(self.works, routes)))
-        for route in filter(self.works, routes):
-            further = self.publish(route.destination, key)
-            outcome.queues |= further.queues
-            outcome.is_blocked |= further.is_blocked
-        return outcome
+        reached = self._follow(resource, key, self.works)
+        return Outcome(reached, reached != self._follow(resource, key, lambda _: True))
 
     def dead_letter(self, queue: str, key: str) -> tuple[set[str], bool]:
         """Returns the queues that get a dead letter, and whether the record is set aside."""
@@ -102,4 +97,22 @@ class Model:
         outcome = self.publish(route.destination, key)
         # A binding lets a publisher write to its queue, unless that publisher is denied.
         denied = {final for final in outcome.queues if self.denials(route.user, "write", final)}
-        return outcome.queues - denied, bool(denied) or (outcome.is_blocked and not outcome.queues)
+        return outcome.queues - denied, bool(denied) or outcome.is_blocked
+
+    def _follow(self, resource: str, key: str, is_open: Callable[[Route], bool]) -> set[str]:
+        if not is_exchange(resource):
+            return {resource}
+        routes = [
+            route
+            for (source, _, bound_key), route in self.bindings.items()
+            if (source, bound_key) == (resource, key)
+        ]
+        if resource in self.alternates and not routes:
+            routes.append(self.alternates[resource])
+        further = (self._follow(route.destination, key, is_open) for route in filter(is_open, routes))
+        return set().union(*further)
+
+    def _hand_over[Key](self, routes: dict[Key, Route], user: str) -> None:
+        for key, route in routes.items():
+            if route.user == user and self.works(route):
+                routes[key] = route._replace(user=ADMIN)

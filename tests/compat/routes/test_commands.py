@@ -3,7 +3,7 @@
 import pytest
 from harness.processes import wait_until
 
-from .brokers import DENIED, owner_of
+from .brokers import DENIED, dead_letters_to, owner_of
 from .topology import Topology
 
 pytestmark = pytest.mark.tidelog_only
@@ -30,7 +30,7 @@ def test_the_list_has_only_routes_that_the_caller_may_describe(broker, app, topo
 
 
 @pytest.mark.parametrize(
-    "command", ["user delete {}", "acl revoke {} --all", "acl deny {} --operation read --topic '*'"]
+    "command", ["acl revoke {} --all", "acl deny {} --operation read --topic '*'"]
 )
 def test_a_command_names_the_routes_that_it_suspends(admin, app, topology, command):
     harmless = admin.run(f"acl deny {app.name} --produce unrelated -y")
@@ -56,8 +56,33 @@ def test_health_names_suspended_routes_until_they_are_adopted(new_broker):
     wait_until(lambda: "route adopt" not in health(), "the end of the warning")
 
 
+def test_deleting_a_user_hands_over_its_routes(broker, admin, app, topology):
+    warning = admin.run(f"user delete {app.name} -y").stderr
+    assert warning.count("this hands") == 4 and "suspends" not in warning, warning
+    assert topology.listed(broker, "user") == ["admin"] * 4
+    assert topology.send(broker, "handed over")
+
+
+def test_a_handover_opens_no_way_that_was_closed(broker, admin, app, name, topology):
+    # Its senders could reach any queue that the administrator may write.
+    admin.run(f"acl grant {app.name} --produce exchange.amq.default")
+    app.amqp.queue_declare(name, durable=True, arguments=dead_letters_to(""))
+    admin.run(f"acl deny {app.name} --produce {topology.sink} -y")
+    admin.call("Security", "DeleteUser", name=app.name)
+    left = broker.routes(f"--suspended --of {app.name}")
+    assert {route["source"] for route in left} == {name, topology.back}
+    assert admin.is_nacked(topology.back, "", "closed")
+
+
+def test_a_caller_without_the_rights_inherits_no_route(broker, admin, app, topology):
+    broker.new_user("--operation alter --cluster").call("Security", "DeleteUser", name=app.name)
+    assert topology.listed(broker, "user") == [app.name] * 4
+    assert admin.is_nacked(topology.front, "", "refused")
+
+
 def test_adopted_routes_deliver_what_was_set_aside(broker, admin, app, name, topology):
     successor = broker.new_user(owner_of(name))
+    admin.run(f"acl revoke {app.name} --all -y")
     admin.run(f"user delete {app.name} -y")
     assert not topology.send(broker, "waits")
     admin.run(f"route adopt --of {app.name} --as {successor.name} -y")

@@ -18,6 +18,8 @@ def populate(broker):
     app = broker.new_user(owner_of("shop"))
     SHOP.declare(app)
     FORMER.declare(broker.new_user(owner_of("former"), name="former"))
+    # The deletion hands over only the routes that work.
+    broker.admin.run("acl revoke former --all -y")
     broker.admin.run("user delete former -y")
 
     channel = broker.admin.amqp

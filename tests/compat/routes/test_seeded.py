@@ -2,7 +2,8 @@
 
 After each step, the administrator publishes each key to each exchange, and rejects a message with
 each key in each queue that has a dead-letter target. Exactly the queues that the model names must
-get them. The test uses no `route` command, so it also runs against releases without one.
+get them. A publish that misses a queue must be nacked, and such a dead letter must wait.
+The test uses no `route` command, so it also runs against releases without one.
 `ROUTE_SEEDS=100..200` runs other seeds.
 """
 
@@ -13,9 +14,10 @@ from itertools import product
 
 import pytest
 from harness.amqp import get
+from pika.exceptions import NackError
 
 from .brokers import DENIED
-from .model import EVERYONE, Model, Route, Rule, is_exchange
+from .model import ADMIN, EVERYONE, Model, Route, Rule, is_exchange
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -78,17 +80,17 @@ class Scenario:
             self.check(number)
 
     def grant(self):
-        route = self.random.choice(self.model.routes())
+        route = self.draw_route()
         self.add_rule(self.draw_rule(route.user, *self.random.choice(route.rights())))
 
     def deny(self):
-        route = self.random.choice(self.model.routes())
+        route = self.draw_route()
         rule = self.draw_rule(route.user, *self.random.choice(route.rights()))
         self.add_rule(rule._replace(is_denial=True))
 
     def revoke(self):
         """Removes one or all of the rules that decide on a right of a route."""
-        route = self.random.choice(self.model.routes())
+        route = self.draw_route()
         rules = self.model.covering(route.user, *self.random.choice(route.rights()))
         self.random.shuffle(rules)
         for rule in rules[: self.random.choice([1, len(rules)])]:
@@ -183,12 +185,16 @@ class Scenario:
         admin = self.broker.admin
         for exchange, key in product(self.exchanges, KEYS):
             body = f"step {step}: {key} to {exchange}"
-            queues = self.model.publish(exchange, key).queues
-            is_routed = admin.publish(plain(exchange), key, body)
-            self.add_expected(body, queues)
-            if is_routed != bool(queues):
+            outcome = self.model.publish(exchange, key)
+            expected = "confirmed" if outcome.queues else "returned"
+            try:
+                result = "confirmed" if admin.publish(plain(exchange), key, body) else "returned"
+            except NackError:
+                result = "nacked"
+            self.add_expected(body, outcome.queues)
+            if result != ("nacked" if outcome.is_blocked else expected):
                 self.check_sinks()
-                pytest.fail(f"{body}: wrongly {'confirmed' if is_routed else 'returned'}")
+                pytest.fail(f"{body}: wrongly {result}")
         for source in self.model.dead_letters:
             self.check_dead_letters(step, source)
         self.check_sinks()
@@ -240,6 +246,11 @@ class Scenario:
                 self.remove_rule(denial)
             if not self.model.allows(user, *right):
                 self.add_rule(self.draw_rule(user, *right))
+
+    def draw_route(self):
+        """Draws a route. No ACL affects the administrator, so an inherited one gets another user."""
+        route = self.random.choice(self.model.routes())
+        return route._replace(user=self.random.choice(USERS)) if route.user == ADMIN else route
 
     def draw_rule(self, user, operation, resource):
         """Draws one of the grants that cover this right."""

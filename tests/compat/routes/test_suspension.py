@@ -6,6 +6,7 @@ from urllib.request import Request, urlopen
 import pytest
 from harness.amqp import closes
 from harness.marks import slow_except
+from harness.processes import TIMEOUT_S
 
 from .brokers import dead_letters_to, owner_of
 
@@ -39,27 +40,63 @@ def test_a_revoked_reader_gets_no_records_through_its_dead_letters(broker, admin
 
 
 def test_a_grant_to_everyone_does_not_cover_a_deleted_user(broker, admin, app, name, topology):
-    admin.run(f"acl grant '*' {owner_of(name)}")
+    admin.run(f"acl revoke {app.name} --all -y")
     admin.run(f"user delete {app.name} -y")
-    assert not admin.publish(topology.back, "", "deleted")
+    admin.run(f"acl grant '*' {owner_of(name)}")
+    assert admin.is_nacked(topology.back, "", "deleted")
     broker.new_user(name=app.name)
     assert admin.publish(topology.front, "", "created again")
     assert broker.values(topology.sink) == ["created again"]
 
 
-def test_a_suspended_binding_leaves_its_message_to_the_alternate(broker, admin, name, topology):
+def test_a_suspended_binding_nacks_its_message_despite_an_alternate(broker, admin, name, topology):
     other = broker.new_user(owner_of(name))
     other.amqp.queue_declare(name)
     other.amqp.queue_bind(name, topology.front, "key")
     assert admin.publish(topology.front, "key", "before")
     admin.run(f"acl revoke {other.name} --all -y")
-    assert admin.publish(topology.front, "key", "after")
+    assert admin.is_nacked(topology.front, "key", "after")
     assert broker.values(name) == ["before"]
-    assert broker.values(topology.sink) == ["after"]
+    assert broker.values(topology.sink) == []
     assert f'"{name}" has missed 1 message' in admin.run("cluster health", check=False).stdout
     login = {"authorization": f"Bearer {admin.token}"}
     metrics = urlopen(Request(f"http://{broker.address('http')}/metrics", headers=login)).read()
     assert re.search(rf'missed_messages{{.*queue="{name}"}} 1\n', metrics.decode())
+
+
+@pytest.fixture
+def half_suspended(broker, admin, name, topology):
+    """Binds the queue `name` next to the topology's sink, and suspends that binding."""
+    other = broker.new_user(owner_of(name))
+    other.amqp.queue_declare(name)
+    other.amqp.queue_bind(name, topology.back)
+    admin.run(f"acl revoke {other.name} --all -y")
+
+
+@pytest.mark.usefixtures("half_suspended")
+def test_no_kind_of_publish_succeeds_without_one_of_its_queues(broker, admin, name, topology):
+    assert admin.is_nacked(topology.back, "", "confirmed")
+    unconfirmed, transactional = admin.connect(), admin.connect()
+    with closes(unconfirmed, 403):
+        unconfirmed.basic_publish(topology.back, "", "unconfirmed")
+        unconfirmed.connection.sleep(TIMEOUT_S)
+    transactional.tx_select()
+    with closes(transactional, 403):
+        transactional.basic_publish(topology.back, "", "transactional")
+        transactional.tx_commit()
+    assert broker.values(topology.sink) == ["confirmed", "unconfirmed"]
+    assert broker.values(name) == []
+
+
+@pytest.mark.usefixtures("half_suspended")
+def test_a_dead_letter_waits_for_each_of_its_queues(broker, admin, name, topology):
+    assert admin.publish("", topology.source, "letter")
+    broker.reject(topology.source)
+    assert broker.count_set_aside(topology.source) == 1
+    assert broker.values(topology.sink) == ["letter"]
+    admin.run(f"route adopt --suspended --source {topology.back} -y")
+    broker.expect(name, "letter")
+    assert broker.values(topology.sink) == ["letter"]
 
 
 def test_a_commit_fails_if_its_binding_was_suspended_since(broker, admin, app, topology):
@@ -79,7 +116,7 @@ def test_a_declaration_takes_over_only_a_suspended_binding(broker, admin, app, n
     successor = broker.new_user(owner_of(name))
     topology.declare(successor)
     assert topology.listed(broker, "user") == [app.name] * 4
-    admin.run(f"user delete {app.name} -y")
+    admin.run(f"acl revoke {app.name} --all -y")
     topology.declare(successor)
     assert topology.listed(broker, "user")[2:] == [successor.name] * 2
     assert admin.publish(topology.middle, "", "once")

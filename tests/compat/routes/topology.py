@@ -49,5 +49,5 @@ class Topology:
         assert self.send(broker, "allowed")
         broker.admin.run(f"acl revoke {user.name} --all -y")
         assert self.listed(broker, "suspended") == [True] * 4
-        assert not broker.admin.publish(self.back, "", "revoked")
+        assert broker.admin.is_nacked(self.back, "", "revoked")
         assert not self.send(broker, "revoked")

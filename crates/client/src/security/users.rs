@@ -51,7 +51,8 @@ impl Security {
         Ok(Applied::new(sent.await?.unconfirmed_broker_ids))
     }
 
-    /// Deletes a user with its password, tokens, ACLs and quotas, and ends its open streams.
+    /// Deletes a user with its password, tokens, ACLs and quotas, and ends its open streams. The caller
+    /// becomes the user of its working routes.
     ///
     /// # Errors
     /// `RESOURCE_NOT_FOUND` if the user does not exist.

@@ -32,7 +32,7 @@ fn missed(core: &Core) -> impl Iterator<Item = String> {
     all.filter(|misses| misses.last_at.elapsed() < RECENT).map(|misses| {
         format!(
             "queue {} has missed {} message(s) from broker {} because a route to it was suspended, \
-             the last {} s ago",
+             the last {} s ago: those publishes failed",
             misses.queue.name,
             misses.messages,
             core.config.broker(),

@@ -1,4 +1,5 @@
-//! Counts the messages that queues have missed because a route to them was suspended (P17).
+//! Counts the publishes that have failed because the route to a queue was suspended. A publisher may not
+//! report its nacks, so the operator is told too.
 //!
 //! The broker that routes a message counts it, in memory.
 
@@ -28,7 +29,7 @@ pub(crate) struct Misses {
 
 impl Missed {
     /// Counts one message for each of `queues`.
-    pub(crate) fn count(&self, queues: &[Arc<Queue>]) {
+    pub(crate) fn count<'a>(&self, queues: impl Iterator<Item = &'a Arc<Queue>>) {
         for queue in queues {
             self.total.add(1);
             let (mut by_queue, last_at) = (self.by_queue.locked(), Instant::now());

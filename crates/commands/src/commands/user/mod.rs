@@ -31,7 +31,7 @@ pub(crate) enum UserCommand {
     Create(CreateArgs),
     /// Replace or remove a user's password, which logs out the clients that used the old one
     SetPassword(ChangeArgs),
-    /// Delete a user with its password, tokens, ACLs and quotas
+    /// Delete a user with its password, tokens, ACLs and quotas, and take over its routes
     #[command(visible_alias = "rm")]
     Delete {
         /// Name of the user

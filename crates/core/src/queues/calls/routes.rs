@@ -30,7 +30,16 @@ pub struct Routes {
     /// See [`Traced::grants`].
     grants: Vec<(Delegator, Ends)>,
     /// The queues that the record would also reach if no route were suspended.
-    missed: Vec<Arc<Queue>>,
+    suspension: Option<Suspension>,
+}
+
+/// The effect of suspended routes on one record.
+#[derive(Debug)]
+pub(crate) struct Suspension {
+    /// Describes the first of those routes.
+    reason: String,
+    /// The queues that the record cannot reach, with the last hop to each. It is never empty.
+    missed: Vec<(Arc<Queue>, Hop)>,
 }
 
 /// Where an exchange routes a record.
@@ -38,8 +47,8 @@ pub struct Routes {
 pub(crate) struct Traced {
     /// The queues, with the last hop to each.
     pub(crate) queues: Vec<(Arc<Queue>, Hop)>,
-    /// Describes the first suspended route that the record would have taken.
-    pub(crate) suspension: Option<String>,
+    /// The further queues that it would reach if no route were suspended.
+    pub(crate) suspension: Option<Suspension>,
     /// The rights that the record's routes rely on. A transaction checks them again at its commit.
     grants: Vec<(Delegator, Ends)>,
 }
@@ -65,7 +74,7 @@ impl Queues {
                     targets,
                     exchange: None,
                     grants: Vec::new(),
-                    missed: Vec::new(),
+                    suspension: None,
                 });
             }
             self.authorize_exchange(Operation::Write, exchange)?;
@@ -82,35 +91,36 @@ impl Queues {
                 let route = if hop == Hop::Binding { Route::Delegated } else { Route::Direct };
                 Some((QueueHandle::new(self, &queue).ok()?, route))
             };
-            let mut missed = Vec::new();
-            if suspension.is_some() {
-                let all = trace(&machine, None, exchange, record, keys);
-                missed = all.without(&queues);
+            if let Some(Suspension { missed, .. }) = &suspension {
                 // A denied publisher gets its refusal, even if the denial has suspended the route too.
-                let mut all = all.queues.into_iter().filter_map(target);
-                all.try_for_each(|(queue, route)| queue.permit(route).map(drop))?;
+                let mut missed = missed.iter().cloned().filter_map(target);
+                missed.try_for_each(|(queue, route)| queue.permit(route).map(drop))?;
             }
             targets.extend(queues.into_iter().filter_map(target));
-            Ok(Routes { targets, exchange: Some((self.clone(), exchange.clone())), grants, missed })
+            Ok(Routes {
+                targets,
+                exchange: Some((self.clone(), exchange.clone())),
+                grants,
+                suspension,
+            })
         })
     }
 }
 
-impl Traced {
-    /// The queues here that are not in `reached`.
-    pub(crate) fn without(&self, reached: &[(Arc<Queue>, Hop)]) -> Vec<Arc<Queue>> {
-        let reached =
-            std::collections::BTreeSet::from_iter(reached.iter().map(|(queue, _)| queue.id));
-        let queues = self.queues.iter().map(|(queue, _)| queue);
-        queues.filter(|queue| !reached.contains(&queue.id)).cloned().collect()
+impl Suspension {
+    /// The error for the record's sender. The remedy comes first, because AMQP truncates long texts.
+    pub(crate) fn error(&self) -> Error {
+        let message =
+            format!("a route needs its rights back or `tidelog route adopt`: {}", self.reason);
+        Error::new(ErrorCode::TopicAuthorizationFailed, message)
     }
 }
 
 impl Routes {
-    /// Whether the record reaches no queue.
+    /// Whether no route leads the record to a queue, not even a suspended one.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.targets.is_empty()
+        self.targets.is_empty() && self.suspension.is_none()
     }
 
     /// The bytes of memory that the routes take.
@@ -120,18 +130,21 @@ impl Routes {
             user.groups.iter().chain([&user.user, &ends.source, &ends.destination])
         });
         self.targets.capacity() * size_of::<(QueueHandle, Route)>()
-            + self.missed.capacity() * size_of::<Arc<Queue>>()
+            + self.suspension.as_ref().map_or(0, |Suspension { reason, missed }| {
+                reason.len() + missed.capacity() * size_of::<(Arc<Queue>, Hop)>()
+            })
             + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>()
     }
 
     /// Checks what can be checked of a [`Routes::send`] without writing anything.
     ///
     /// # Errors
-    /// If the caller may not write to the exchange or to a queue, a route is now suspended, or a
+    /// If the caller may not write to the exchange or to a queue, a route is suspended, or a
     /// queue would refuse the record.
     pub fn check(&self, record: &Record) -> Result<(), Error> {
         if let Some((caller, exchange)) = &self.exchange {
             caller.authorize_exchange(Operation::Write, exchange)?;
+            self.refuse_if_suspended()?;
             if let Some(rights) = Rights::enforced(&caller.session.core)?
                 && self.grants.iter().any(|(user, ends)| rights.problem_of(user, ends).is_some())
             {
@@ -150,6 +163,9 @@ impl Routes {
 
     /// Queues a copy of `record` for each queue. Returns `None` if there is none, or a future that
     /// resolves once all copies are on disk at a quorum. The copies are not atomic.
+    ///
+    /// If a route is suspended, the queues behind the other routes still get their copies, and the future
+    /// then fails with a retriable error.
     #[inline(never)]
     pub fn send<'a>(
         &'a self,
@@ -160,9 +176,7 @@ impl Routes {
             let permits = self.targets.iter().map(|(target, route)| target.permit(*route));
             let permits = permits.collect::<Result<Vec<_>, _>>()?;
             self.targets.iter().try_for_each(|(target, _)| check_writable(target))?;
-            if let Some((caller, _)) = &self.exchange {
-                caller.session.core.queues.missed.count(&self.missed);
-            }
+            let complete = self.refuse_if_suspended();
             let mut sends = Vec::new();
             for ((target, _), permit) in self.targets.iter().zip(permits) {
                 let sent =
@@ -175,8 +189,18 @@ impl Routes {
                     _ => Ok(()),
                 }));
             }
-            Ok((!sends.is_empty()).then(|| try_join_all(sends).map(|sent| sent.map(drop)).boxed()))
+            Ok((!self.is_empty())
+                .then(|| try_join_all(sends).map(|sent| sent.and(complete)).boxed()))
         })
+    }
+
+    fn refuse_if_suspended(&self) -> Result<(), Error> {
+        let (Some(suspension), Some((caller, _))) = (&self.suspension, &self.exchange) else {
+            return Ok(());
+        };
+        caller.session.core.queues.missed.count(suspension.missed.iter().map(|(queue, _)| queue));
+        // The same publish succeeds once an operator has acted, so AMQP nacks it.
+        Err(Error { retriable: true, ..suspension.error() })
     }
 }
 
@@ -190,7 +214,8 @@ fn check_writable(queue: &QueueHandle) -> Result<(), Error> {
     }
 }
 
-/// Routes a record with these keys, past the routes that `rights` suspends.
+/// Routes a record with these keys. A route that `rights` suspends leads to no queue, but still keeps
+/// the record from its exchange's alternate.
 pub(crate) fn trace(
     machine: &Machine,
     rights: Option<&Rights<'_>>,
@@ -201,7 +226,7 @@ pub(crate) fn trace(
     let headers = Vec::from_iter(
         record.headers.iter().map(|header| (&*header.name, header.value.as_deref())),
     );
-    let mut traced = Traced::default();
+    let (mut traced, mut reason) = (Traced::default(), None);
     let mut is_open = |route: RouteRef<'_>| {
         let Some(rights) = rights else { return true };
         let Some(user) = route.user() else { return true };
@@ -210,14 +235,21 @@ pub(crate) fn trace(
             traced.grants.push((user.clone(), ends));
             return true;
         };
-        traced
-            .suspension
+        reason
             .get_or_insert_with(|| format!("{} is suspended: {problem}", describe(machine, route)));
         false
     };
     let tables = machine.queues();
     let hops = tables.trace_open_routes(exchange, keys, &headers, &mut is_open).into_iter();
     traced.queues = hops.filter_map(|(id, hop)| Some((Arc::clone(tables.get(id)?), hop))).collect();
+    if let Some(reason) = reason {
+        let mut all = tables.trace_routes(exchange, keys, &headers);
+        traced.queues.retain(|(queue, _)| all.remove(&queue.id).is_some());
+        let missed =
+            all.into_iter().filter_map(|(id, hop)| Some((Arc::clone(tables.get(id)?), hop)));
+        let missed = Vec::from_iter(missed);
+        traced.suspension = (!missed.is_empty()).then_some(Suspension { reason, missed });
+    }
     traced
 }
 

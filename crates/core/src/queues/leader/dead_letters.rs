@@ -56,13 +56,14 @@ impl Letters {
             let record = dead_letter(&cx, &self.queue, letter.offset, &letter.entry, record);
             let targets = targets(&cx, &self.queue, &letter, &record, ignores_keys);
             let mut sends = Vec::new();
-            for (target, route) in targets.iter().flatten() {
+            for (target, route) in targets.iter().flat_map(|targets| &targets.queues) {
                 if !letter.copies.contains(&target.id) {
                     let sent = send(&cx, &self.queue, (target, *route), record.clone()).await;
                     sends.push((target.id, sent.unwrap_or_else(|error| ready(Err(error)).boxed())));
                 }
             }
-            pending.push((letter, targets.map(drop), sends));
+            let result = targets.and_then(|targets| targets.pending.map_or(Ok(()), Err));
+            pending.push((letter, result, sends));
         }
         let mut results = Vec::new();
         for (mut letter, mut result, sends) in pending {

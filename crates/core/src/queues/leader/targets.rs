@@ -23,7 +23,13 @@ use crate::{Error, invalid};
 /// How long an import may take to bind a queue that it has created.
 const BINDING_TIMEOUT_MS: i64 = 60_000;
 
-type Targets = Vec<(Arc<Queue>, Route)>;
+/// Where a dead letter goes.
+#[derive(Default)]
+pub(super) struct Targets {
+    pub(super) queues: Vec<(Arc<Queue>, Route)>,
+    /// Why a further queue cannot get the letter yet. The record then stays unfinished.
+    pub(super) pending: Option<Error>,
+}
 
 /// Keeps routing keys that no broker has verified from routing the record, now or from a later queue.
 /// Returns whether they would have routed it now.
@@ -87,12 +93,12 @@ pub(super) fn targets(
                 .named(&from.name.sibling(name))
                 .ok_or_else(|| missing(from, "queue", name))?;
             check_topic(&machine, queue)?;
-            return Ok(Vec::from_iter(
-                (!is_cycle(&history, queue)).then(|| (Arc::clone(queue), Route::Delegated)),
-            ));
+            let target =
+                (!is_cycle(&history, queue)).then(|| (Arc::clone(queue), Route::Delegated));
+            return Ok(Targets { queues: Vec::from_iter(target), pending: None });
         }
         (None, DeadLetterTarget::Exchange(name, _)) => name,
-        _ => return Ok(Vec::new()),
+        _ => return Ok(Targets::default()),
     };
     let exchange = from.name.sibling(name);
     if !name.is_empty() && machine.queues().exchange(&exchange).is_none() {
@@ -101,24 +107,18 @@ pub(super) fn targets(
     let Traced { queues, suspension, .. } =
         trace(&machine, rights.as_ref(), &exchange, record, &routing_keys(record, &[]));
     let is_unbound = queues.is_empty();
-    let missed = suspension.as_ref().map(|_| {
-        trace(&machine, None, &exchange, record, &routing_keys(record, &[])).without(&queues)
-    });
     let queues = queues.into_iter().filter(|(queue, _)| !is_cycle(&history, queue));
     let targets = queues.map(|(queue, hop)| match hop {
         Hop::Binding => Ok((queue, Route::Delegated)),
         // The record's sender has chosen this queue, and no permission was checked for it.
         _ => check_topic(&machine, &queue).map(|()| (queue, Route::Direct)),
     });
-    let targets = targets.collect::<Result<Targets, Error>>()?;
-    if !targets.is_empty() || !letter.copies.is_empty() {
-        // An attempt that has written a copy has counted the letter already.
-        if let Some(missed) = missed.filter(|_| letter.copies.is_empty()) {
-            cx.core.queues.missed.count(&missed);
-        }
+    let targets = Targets {
+        queues: targets.collect::<Result<_, Error>>()?,
+        pending: suspension.map(|suspension| suspension.error()),
+    };
+    if !targets.queues.is_empty() || targets.pending.is_some() || !letter.copies.is_empty() {
         Ok(targets)
-    } else if let Some(suspension) = suspension {
-        Err(suspended(suspension))
     } else if ignores_keys {
         Err(invalid(
             "its routing key is a header that no broker has verified: set dead_letter_routing_key",

@@ -64,6 +64,11 @@ impl Session {
         Ok(SetPasswordResponse { unconfirmed_broker_ids: self.commit(&tables, changes).await? })
     }
 
+    /// Fails unless the user exists, and the caller may delete it. Brings the metadata up to date.
+    pub(crate) async fn check_user_deletion(&self, name: &str) -> Result<(), Error> {
+        require_user(&*self.tables_to_change(Operation::Alter).await?, name)
+    }
+
     pub(crate) async fn handle_delete_user(
         &self,
         request: DeleteUserRequest,
