@@ -146,6 +146,11 @@ impl Session {
         self.client_memory().account()
     }
 
+    /// The caller's connection, unless the caller is this broker.
+    pub(crate) const fn connection(&self) -> Option<&Arc<Connection>> {
+        self.connection.as_ref()
+    }
+
     /// Lists a consumer with the caller's connection.
     pub(crate) fn touch_consumer(&self, consumer: Consumer<'_>) {
         if let Some(connection) = &self.connection {

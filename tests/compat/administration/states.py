@@ -104,7 +104,10 @@ class State:
 
     def is_valid(self, topic):
         is_compacted = "compact" in self._effective(topic, "cleanup.policy")
-        return not (is_compacted and self._is_protected(topic))
+        # A compacted topic takes a queue only after a user has turned its protection off.
+        may_have_queue = topic in SOURCES[:4] + SINKS
+        is_off = self.topics[topic].get("queue.protection") == "false"
+        return not (is_compacted and (self._is_protected(topic) or (may_have_queue and not is_off)))
 
     def _effective(self, topic, config):
         return (self.defaults | self.topics[topic]).get(config, RETENTION[config][-1])

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.tidelog_only
 
 
 def test_a_session_continues_after_compaction_and_a_restore(operator, rdkafka, tmp_path):
-    topic = rdkafka.create_topic(config=COMPACT)
+    topic = rdkafka.create_topic(config=COMPACT | {"queue.protection": "false"})
     operator.run("queue", "create", topic)
     consumer = KafkaConsumer(bootstrap_servers=rdkafka.bootstrap, fetch_max_wait_ms=50)
 

@@ -123,11 +123,16 @@ def test_a_queue_cannot_take_the_name_of_anothers_topic(cluster, topic):
     assert taken.returncode == 6
 
 
-def test_a_readers_queue_is_not_protected(cluster, channel):
-    queue, tap = declare(channel), unique("tap")
-    reader = user(cluster, f"read topic {queue}", f"read group queue.{tap}")
-    create = ("queue", "create", tap, "--topic", queue, "--no-dead-letter-queue", "-o", "json")
-    assert json.loads(tidelog(cluster, reader, *create).stdout)["item"]["unprotected_reason"]
+@pytest.mark.parametrize("origin", ["a queue's topic", "a plain topic", "its namesake"])
+def test_a_readers_queue_is_not_protected(cluster, channel, topic, origin):
+    source = declare(channel) if origin == "a queue's topic" else topic
+    tap = topic if origin == "its namesake" else unique("tap")
+    reader = user(cluster, f"read topic {source}", f"read group queue.{tap}")
+    create = ("queue", "create", tap, "--topic", source, "--no-dead-letter-queue")
+    assert "could not alter the topic's configs" in tidelog(cluster, reader, *create).stdout
+    tidelog(cluster, cluster.admin, "topic", "config", source, "--set", "queue.protection=true")
+    described = tidelog(cluster, reader, "queue", "describe", tap, "-o", "json")
+    assert json.loads(described.stdout)["item"]["unprotected_reason"] is None
 
 
 def test_a_restore_does_not_give_dead_letters_the_importers_rights(cluster, clients, tmp_path):
@@ -206,7 +211,7 @@ def test_a_denied_schema_is_not_reported_as_missing(cluster, tmp_path):
     limited = user(cluster, f"all topic {topic}")
 
     exported = tidelog(cluster, limited, "topic", "export", topic, "--to", path + "-limited")
-    assert "may lack the records' schemas: " in exported.stderr
+    assert exported.returncode and "--schemas=false" in exported.stderr
     admin("topic", "export", topic, "--to", path)
     admin("topic", "delete", topic, "-y")
     imported = tidelog(cluster, limited, "topic", "import", path)

@@ -1,14 +1,17 @@
-"""Protection from retention belongs to the topic, and a backup carries it."""
+"""Retention spares the unfinished records of queues, also after a backup."""
 
 import time
+from contextlib import closing
 
 import pytest
+from botocore.exceptions import ClientError
 from confluent_kafka.admin import ConfigResource
-from harness.amqp import declare, declare_exchange, drain, get, send
-from harness.rdkafka import result, unique
-from sqs.clients import Queue, bodies
+from harness.amqp import Pika, closes, declare, declare_exchange, drain, get, send
+from harness.processes import wait_until
+from harness.rdkafka import COMPACT, result, unique
+from sqs.clients import Queue, bodies, connect
 
-from .operations import record
+from .operations import Operator, record
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -34,10 +37,50 @@ def test_a_protected_topic_keeps_its_records_for_its_first_queue(operator, sqs, 
     assert bodies(Queue(sqs, name).receive()) == ["early"]
 
 
-def test_a_queue_says_that_it_is_not_protected(operator, topic):
-    assert "can lose unfinished records" in operator.run("queue", "create", topic)
-    operator.run("topic", "config", topic, "--set", "queue.protection=true", "-y")
-    assert operator.describe(topic)["unprotected_reason"] is None
+def test_retention_spares_a_new_queue_on_any_topic(own_cluster):
+    operator = Operator(own_cluster.cli)
+    operator.run("topic", "defaults", "--set", "retention.ms=1000", "-y")
+    names = ["cli", "cli.dlq", "amqp", "sqs", "file"]
+    operator.run("topic", "create", *names)
+    operator.run("topic", "create", "sized", "-c", "retention.bytes=1073741824")
+    for name in ("cli", "sized"):
+        operator.run("queue", "create", name)
+    with closing(Pika(own_cluster)) as clients:
+        clients.channel().queue_declare("amqp", durable=True)
+    Queue(connect(own_cluster.listeners["sqs"][1]), "sqs")
+    operator.run("apply", "-f", "-", stdin='queue = [{name = "file"}]')
+    for name in [*names, "sized"]:
+        operator.run("queue", "send", name, "job")
+    operator.await_retention()
+    for name in [*names, "sized"]:
+        assert operator.take(name, 1) == ["job"]
+    wait_until(lambda: operator.log_start("cli") == -1, "the deletion of the finished job")
+
+
+def test_a_topics_own_retention_applies_and_its_drops_are_counted(operator, name):
+    operator.run("topic", "create", name, "-c", "retention.ms=1000")
+    assert "its own retention.ms" in operator.run("queue", "create", name)
+    operator.run("queue", "send", name, "job")
+    wait_until(lambda: operator.counts(name)["dropped"] == {"deleted": 1}, "the drop")
+    operator.run("topic", "config", name, "--set", "queue.protection=true", "-y")
+    assert operator.describe(name)["unprotected_reason"] is None
+
+
+def test_a_compacted_topic_refuses_a_queue(operator, rdkafka, channel, sqs):
+    topic = rdkafka.create_topic(config=COMPACT)
+    assert "is compacted" in operator.attempt("queue", "create", topic).stderr
+    file = f'queue = [{{name = "{topic}"}}]'
+    assert "is compacted" in operator.attempt("apply", "-f", "-", "-y", stdin=file).stderr
+    with pytest.raises(ClientError, match="is compacted"):
+        Queue(sqs, topic)
+    with closes(channel, 406):
+        channel.queue_declare(topic, durable=True)
+
+
+def test_a_topic_with_a_new_queue_cannot_be_compacted(operator, topic):
+    operator.run("queue", "create", topic)
+    refused = operator.attempt("topic", "config", topic, "--set", "cleanup.policy=compact", "-y")
+    assert "cannot be compacted" in refused.stderr
 
 
 def test_a_protected_topic_cannot_be_compacted(operator, name):

@@ -2,18 +2,22 @@
 
 A seed draws the queue's settings and a sequence of steps. A model knows which messages are
 unfinished, and at the end the queue and its dead-letter queue must hold exactly those.
+The topics may be older than their queues, whose retention is then the cluster's short default.
+Concurrent changes of settings must all last, and a group must outlive the queue's deletion.
 `QUEUE_SEEDS=100..200` runs other seeds.
 """
 
 import os
 import random
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness.amqp import get, send
 from harness.processes import TIMEOUT_S, wait_until
-from sqs.clients import Queue
+from sqs.clients import Queue, connect
 
+from .conftest import Eager
 from .operations import begin, record
 
 pytestmark = pytest.mark.tidelog_only
@@ -21,6 +25,18 @@ pytestmark = pytest.mark.tidelog_only
 FIRST, END = map(int, os.environ.get("QUEUE_SEEDS", "1..3").split(".."))
 STEPS = 24
 DAY_MS = 86_400_000
+
+
+@pytest.fixture(scope="module")
+def cluster(pytestconfig, tmp_path_factory):
+    with Eager(tmp_path_factory.mktemp("seeded"), pytestconfig.getoption("binary")) as started:
+        started.cli.run("topic", "defaults", "--set", "retention.ms=1000", "-y")
+        yield started
+
+
+@pytest.fixture(scope="module")
+def sqs(cluster):
+    return connect(cluster.listeners["sqs"][2])
 
 
 class Trial:
@@ -31,9 +47,15 @@ class Trial:
         self.waiting, self.dead, self.count = set(), set(), 0
         flags = self.dice.choice([[], ["--ordered"], ["--dedup-window", "10m"]])
         partitions = self.dice.choice([1, 3])
+        # The first seeds cover both origins.
+        self.is_topic_first = seed % 2 == 1
+        if self.is_topic_first:
+            operator.run("topic", "create", name, "-p", partitions)
+            operator.run("topic", "create", self.dead_name, "-p", 1)
         operator.run("queue", "create", name, "-p", partitions, "--ttl", "1d", *flags)
-        for topic in (name, self.dead_name):
+        for topic in [] if self.is_topic_first else (name, self.dead_name):
             operator.run("topic", "config", topic, "--set", "retention.ms=1000", "-y")
+        self.settings = {}
         self.sqs = Queue(sqs, name)
         self.is_ordered = "--ordered" in flags
 
@@ -86,6 +108,26 @@ class Trial:
         self.waiting.remove(value)
         self.dead.update([value] if rejects else [])
 
+    def configure(self):
+        names = self.dice.sample(["lease", "backoff_max", "ttl"], 2)
+        changes = {name: f"{self.dice.randint(2, 11)}h" for name in names}
+        tag = f"tag{len(self.settings)}"
+        with ThreadPoolExecutor() as pool:
+            command = (self.operator.run, "queue", "config", self.name, "-y", "--set")
+            calls = [pool.submit(*command, f"{name}={value}") for name, value in changes.items()]
+            calls.append(pool.submit(self.sqs.call, "tag_queue", Tags={tag: "x"}))
+        for call in calls:
+            call.result()
+        self.settings |= changes | {f"attributes.sqs.tag.{tag}": "x"}
+        rows = self.operator.cli.query("queue", "config", self.name)
+        assert self.settings.items() <= {(row["name"], row["value"]) for row in rows}
+
+    def delete(self):
+        """Deletes the queue while a group has yet to read its topic."""
+        self.rdkafka.commit(f"{self.name}.readers", self.name, 0)
+        self.operator.run("queue", "delete", self.name, "-y")
+        assert self.operator.attempt("topic", "describe", self.name).returncode == 0
+
     def redrive(self):
         self.settle()
         self.operator.run("queue", "redrive", self.name, "-y")
@@ -118,7 +160,9 @@ def test_every_message_stays_in_exactly_one_state(
     seed, name, operator, channel, rdkafka, sqs, tmp_path
 ):
     trial = Trial(seed, name, operator, channel, rdkafka, sqs, tmp_path)
-    steps = [trial.write, trial.read, trial.redrive, trial.restore]
-    for step in [*trial.dice.choices(steps, [10, 7, 1, 2], k=STEPS), trial.write, trial.restore]:
+    steps = [trial.write, trial.read, trial.redrive, trial.restore, trial.configure]
+    last = [trial.write, trial.restore, trial.configure]
+    for step in [*trial.dice.choices(steps, [10, 7, 1, 2, 2], k=STEPS), *last]:
         step()
     trial.check()
+    trial.delete()

@@ -64,7 +64,7 @@ def test_sends_and_appends_share_their_ids_behind_an_open_transaction(operator, 
 
 @pytest.mark.slow
 def test_compacted_records_are_counted_as_dropped(operator, rdkafka):
-    topic = rdkafka.create_topic(config=COMPACT)
+    topic = rdkafka.create_topic(config=COMPACT | {"queue.protection": "false"})
     assert "compacted" in operator.run("queue", "create", topic)
     sent = 0
 
@@ -81,11 +81,11 @@ def test_compacted_records_are_counted_as_dropped(operator, rdkafka):
     assert len(taken) + operator.counts(topic)["dropped"].get("compacted", 0) == sent
 
 
-def test_an_export_says_that_it_stops_at_an_open_transaction(operator, rdkafka, topic, tmp_path):
+def test_an_export_times_out_at_an_open_transaction(operator, rdkafka, topic, tmp_path):
     producer = begin(rdkafka, topic, ["open"])
-    exported = operator.attempt("topic", "export", topic, "--to", tmp_path / "backup")
+    exported = operator.attempt("topic", "export", topic, "--to", tmp_path / "backup", "--wait=1s")
     producer.abort_transaction(TIMEOUT_S)
-    assert exported.returncode == 0
+    assert exported.returncode == 1
     assert "open transaction" in exported.stderr
 
 

@@ -156,10 +156,11 @@ pub(super) async fn get_attributes(cx: &Context, request: OnQueue) -> Result<Val
 
 pub(super) async fn set_attributes(cx: &Context, request: OnQueue) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Configure).await?;
-    let mut settings = queue.queue().settings.clone();
     let given = request.attributes.ok_or_else(|| Failure::missing("Attributes"))?;
-    apply(cx, &mut settings, &given).await?;
-    configure(&queue, settings).await
+    // Check a dead-letter queue first, because the change itself cannot wait for a lookup.
+    apply(cx, &mut queue.latest().await?.queue().settings.clone(), &given).await?;
+    queue.configure(|settings| attributes::apply(settings, &given, &cx.core)).await?;
+    Ok(json!({}))
 }
 
 pub(super) async fn list_tags(cx: &Context, request: OnQueue) -> Result<Value, Failure> {
@@ -173,18 +174,19 @@ pub(super) async fn list_tags(cx: &Context, request: OnQueue) -> Result<Value, F
 
 pub(super) async fn tag(cx: &Context, request: OnQueue) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Configure).await?;
-    let mut settings = queue.queue().settings.clone();
-    add_tags(&mut settings, request.tags.ok_or_else(|| Failure::missing("Tags"))?);
-    configure(&queue, settings).await
+    let tags = request.tags.ok_or_else(|| Failure::missing("Tags"))?;
+    configure(&queue, |settings| add_tags(settings, tags.clone())).await
 }
 
 pub(super) async fn untag(cx: &Context, request: OnQueue) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Configure).await?;
-    let mut settings = queue.queue().settings.clone();
-    for key in request.tag_keys.ok_or_else(|| Failure::missing("TagKeys"))? {
-        settings.attributes.remove(&format!("{TAG_PREFIX}{key}"));
-    }
-    configure(&queue, settings).await
+    let keys = request.tag_keys.ok_or_else(|| Failure::missing("TagKeys"))?;
+    let remove = |settings: &mut QueueSettings| {
+        for key in &keys {
+            settings.attributes.remove(&format!("{TAG_PREFIX}{key}"));
+        }
+    };
+    configure(&queue, remove).await
 }
 
 /// Whether `text` is a valid queue name without its suffix, or a valid id of a batch's entry.
@@ -193,8 +195,15 @@ pub(super) fn is_identifier(text: &str) -> bool {
         && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
 }
 
-async fn configure(queue: &QueueHandle, settings: QueueSettings) -> Result<Value, Failure> {
-    queue.configure(settings).await?;
+async fn configure(
+    queue: &QueueHandle,
+    edit: impl Fn(&mut QueueSettings),
+) -> Result<Value, Failure> {
+    let edit = |settings: &mut QueueSettings| {
+        edit(settings);
+        Ok::<_, Failure>(())
+    };
+    queue.configure(edit).await?;
     Ok(json!({}))
 }
 

@@ -126,7 +126,7 @@ pub struct QueueSummary {
     pub group: String,
     /// The number of partitions.
     pub partitions: u32,
-    /// Whether the topic was created for the queue, and is deleted with it.
+    /// Whether the topic was created for the queue. Unless it has another reader, it is deleted with the queue.
     pub owns_topic: bool,
     /// Why the topic can delete unfinished records of the queue, if it can.
     pub unprotected_reason: Option<String>,
@@ -248,7 +248,7 @@ impl Queue {
         })
     }
 
-    /// Deletes the queue. If its topic was created for it and has no other queue, deletes that too.
+    /// Deletes the queue. If its topic was created for it and has no other reader, deletes that too.
     ///
     /// # Errors
     /// If the queue does not exist, or no broker responds in time.

@@ -19,7 +19,7 @@ use tracing::{error, warn};
 
 use super::formation::{Bootstrapped, bootstrap, is_founder};
 use super::registry::{self, Advertised};
-use super::{handshake, join};
+use super::{data_dir, handshake, join};
 use crate::clients::arbiter::Arbiter;
 use crate::cluster::connections::Peers;
 use crate::cluster::view::View;
@@ -49,6 +49,7 @@ impl Core {
         Box::pin(async move {
             tokio::select! {
                 biased;
+                reason = data_dir::stop_when_gone(&self) => Err(RunError::Node(reason)),
                 ended = run(Arc::clone(&self), advertised) => ended,
                 // Reload from the start: an invalid certificate may be what keeps the broker from
                 // finding its cluster.
@@ -130,6 +131,8 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(transactions));
     tasks.spawn(never_fails(queues::leader::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(queues::delete_orphans(Arc::clone(&core), Arc::clone(&cluster))));
+    let readers = queues::readers::share_read_topics(Arc::clone(&core), Arc::clone(&cluster));
+    tasks.spawn(never_fails(readers));
     tasks.spawn(never_fails(crate::index::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::activity::record(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::mirror::supervise(Arc::clone(&core), Arc::clone(&cluster))));

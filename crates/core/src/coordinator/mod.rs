@@ -56,7 +56,7 @@ impl LocalCoordinator {
             let message = format!("group {id} is a share group, not a consumer group");
             return Err(CommandError::Refused(group::Rejection { code, message }));
         }
-        self.coordinator.propose(command).await.inspect_err(|err| {
+        let outcome = self.coordinator.propose(command).await.inspect_err(|err| {
             if let CommandError::Refused(rejection) = err
                 && rejection.is_at_limit()
             {
@@ -64,7 +64,9 @@ impl LocalCoordinator {
                     .limits
                     .report(Limit::Groups, Some(&format!("group {id}: {}", rejection.message)));
             }
-        })
+        })?;
+        crate::queues::readers::note_group(self, id).await;
+        Ok(outcome)
     }
 }
 

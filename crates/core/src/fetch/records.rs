@@ -52,6 +52,11 @@ pub(crate) async fn fetch(
         let deadline = Instant::now() + FETCH_TIMEOUT.max(bounds.wait);
         session.wait_for_quota(QuotaKey::FetchRate, deadline).await?;
         let fetched = fetch_from_replica(session, request, topic_id, &bounds).await?;
+        // Another broker may have served the call, and does not have the client's connection.
+        let machine = session.core.cluster()?.machine();
+        if let Some(topic) = machine.topic_by_name(&request.topic) {
+            crate::queues::readers::note_read(session, &machine, topic.id);
+        }
         session
             .charge(QuotaKey::FetchRate, fetched.0.records.iter().map(Message::encoded_len).sum());
         Ok(fetched)

@@ -16,7 +16,9 @@
 //! - A dead letter is written only after its record is committed as dying, and the record is
 //!   finished only after the dead letter is acked.
 //! - An accepted record is waiting, leased, acked, dead-lettered, or counted as dropped.
-//! - A route moves a record only while its user has the `rights` to.
+//! - A route moves a record only while its user has the `rights` to. A publish that a suspended route
+//!   would have taken fails, and such a dead letter waits.
+//! - A topic that has other `readers` outlives its queue.
 //! - Every operation between brokers is safe to retry.
 
 pub(crate) mod calls;
@@ -27,6 +29,7 @@ mod missed;
 mod names;
 mod owners;
 pub(crate) mod reach;
+pub(crate) mod readers;
 mod redrive_sources;
 pub(crate) mod relay;
 pub(crate) mod rights;
@@ -79,6 +82,7 @@ pub(crate) struct QueueRuntime {
     /// Published messages that no queue was bound to receive.
     pub(crate) unroutable: Counter,
     pub(crate) missed: missed::Missed,
+    readers: readers::Readers,
 }
 
 impl QueueRuntime {

@@ -269,7 +269,7 @@ impl Machine {
     #[must_use]
     pub fn topic_config(&self, id: TopicId) -> Option<TopicConfig> {
         let topic = self.topics.get(&id)?;
-        Some(TopicConfig::resolve(&self.configs, &topic.configs))
+        Some(self.spare_queues(topic, TopicConfig::resolve(&self.configs, &topic.configs)))
     }
 
     /// How a topic treats the timestamps of produced records.

@@ -63,6 +63,7 @@ mod diff;
 mod dispatch;
 mod event_config;
 mod features;
+mod key_placement;
 mod leaders;
 mod legacy;
 mod machine;
@@ -116,9 +117,9 @@ pub use plan::{
     rebalance, respread, widen,
 };
 pub use queues::{
-    AWAITED_QUEUES_MAX, BINDINGS_MAX, Binding, Destination, EXCHANGE_BYTES_MAX, EXCHANGES_MAX,
-    Exchange, ExchangeKind, HeaderMatch, Hop, NewQueueTopic, QUEUES_MAX, QueueChange, QueueTables,
-    RouteId, RouteRef, RoutedHeader,
+    AWAITED_QUEUES_MAX, Amendment, BINDINGS_MAX, Binding, Destination, EXCHANGE_BYTES_MAX,
+    EXCHANGES_MAX, Exchange, ExchangeKind, HeaderMatch, Hop, NewQueueTopic, QUEUE_TOPIC_RETENTION,
+    QUEUES_MAX, QueueChange, QueueTables, RouteId, RouteRef, RoutedHeader,
 };
 pub use schemas::{
     SCHEMA_NUMBER_MAX, SCHEMAS_BYTES_MAX, SUBJECTS_MAX, SchemaChange, SchemaTables, Setting,

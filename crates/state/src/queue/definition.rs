@@ -83,11 +83,20 @@ pub struct Queue {
     pub topic: TopicId,
     /// The group that ACLs must name to let a client work on the queue.
     pub group: GroupName,
-    /// Whether the topic was created for the queue, and is deleted with it.
+    /// Whether the topic was created for the queue. It is deleted with the queue, unless it is shared.
     pub owns_topic: bool,
-    /// Whether the topic's `queue.protection` does not cover this queue, because its creator could
-    /// only read the topic. A reader must not be able to fill the disk.
+    /// Whether something else has read the queue's own topic, which therefore outlives the queue.
+    pub shares_topic: bool,
+    /// Whether retention ignores this queue, because its creator could only read the topic. A reader
+    /// must not be able to fill the disk.
     pub is_guest: bool,
+    /// Whether the queue was created at the feature level `safe-defaults` or later. It then needs no
+    /// `queue.protection`, and its own topic gets the default retention once that is shared. The
+    /// metadata sets this, except for share groups and placeholders.
+    pub has_safe_defaults: bool,
+    /// For an imported or mirrored queue, the retention configs that its topic only inherited at the
+    /// source. The move makes them the topic's own, although no user has set them for the topic.
+    pub source_defaults: BTreeMap<String, u64>,
     /// The user on whose behalf dead letters are written, if one is known.
     pub delegator: Option<Delegator>,
     /// For an imported queue, the queues that its dead-letter exchange led to. They may be imported later.
@@ -107,9 +116,9 @@ pub struct Queue {
 
 inventory!(Queue {
     Queues: id, name, topic, group, owns_topic, is_guest, delegator, awaited_queues, start,
-        initial_partitions;
+        initial_partitions, source_defaults;
     QueueLeases: owner;
-    Brokers: created;
+    Brokers: created, shares_topic, has_safe_defaults;
 } nested: settings);
 
 impl Queue {
@@ -127,7 +136,10 @@ impl Queue {
             topic,
             group,
             owns_topic: false,
+            shares_topic: false,
             is_guest: false,
+            has_safe_defaults: false,
+            source_defaults: BTreeMap::new(),
             delegator: None,
             awaited_queues: Vec::new(),
             start: Start::Earliest,
@@ -325,8 +337,18 @@ impl QueueSettings {
         let length = |text: Option<&String>| text.map(|text| text.len() as u64);
         within("the length of the dead-letter target", length(target), 0, NAME_BYTES_MAX as u64)?;
         within("the length of the dead-letter routing key", length(key), 0, NAME_BYTES_MAX as u64)?;
-        let bytes = self.attributes.iter().map(|(name, value)| (name.len() + value.len()) as u64);
-        within("the size of the attributes", Some(bytes.sum()), 0, ATTRIBUTES_BYTES_MAX as u64)
+        let bytes = self.attributes_bytes() as u64;
+        within("the size of the attributes", Some(bytes), 0, ATTRIBUTES_BYTES_MAX as u64)
+    }
+
+    /// Whether the settings that limit each other fit together. Two valid changes can violate this.
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.backoff_min_ms <= self.backoff_max_ms
+            && self.attributes_bytes() <= ATTRIBUTES_BYTES_MAX
+    }
+
+    fn attributes_bytes(&self) -> usize {
+        self.attributes.iter().map(|(name, value)| name.len() + value.len()).sum()
     }
 
     /// Whether a record that dies for `reason` is dropped instead of dead-lettered.

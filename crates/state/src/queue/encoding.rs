@@ -10,7 +10,9 @@ use crate::codec::{Keyed, TAGGED};
 stored! {
     struct Queue {
         id, name, topic, group, owns_topic, start, initial_partitions, owner, created, settings,
-        is_guest since TAGGED, delegator since TAGGED, awaited_queues since TAGGED,
+        is_guest since TAGGED, delegator since TAGGED, awaited_queues since TAGGED;
+        1 => has_safe_defaults needs SAFE_DEFAULTS, 2 => shares_topic needs SAFE_DEFAULTS,
+        3 => source_defaults needs SAFE_DEFAULTS,
     };
     struct QueueId(_);
     struct QualifiedName { namespace, name };

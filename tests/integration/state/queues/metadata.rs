@@ -20,10 +20,10 @@ use crate::golden::{check, hex};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
-struct Cluster(Machine);
+pub(super) struct Cluster(pub(super) Machine);
 
 impl Cluster {
-    fn at(level: FeatureLevel) -> Self {
+    pub(super) fn at(level: FeatureLevel) -> Self {
         let levels =
             FeatureLevels { min: FeatureLevel::FIRST, max: level.max(FeatureLevel::QUEUES) };
         let brokers = vec![BrokerSpec {
@@ -46,18 +46,18 @@ impl Cluster {
     }
 
     /// Also checks that the resulting state survives a snapshot.
-    fn apply(&mut self, command: &Command) -> Result<(), ErrorCode> {
+    pub(super) fn apply(&mut self, command: &Command) -> Result<(), ErrorCode> {
         let last = self.0.applied().unwrap_or_default();
         let applied = self.0.apply(LogPosition { index: last.index.next(), ..last }, command, NOW);
         assert_eq!(Machine::decode(&self.0.encode()).as_ref(), Ok(&self.0));
         applied.reply.map(drop).map_err(|rejection| rejection.code)
     }
 
-    fn change(&mut self, change: QueueChange) -> Result<(), ErrorCode> {
+    pub(super) fn change(&mut self, change: QueueChange) -> Result<(), ErrorCode> {
         self.apply(&Command::ChangeQueues { change })
     }
 
-    fn create(&mut self, queue: Queue, topic: Option<NewQueueTopic>) -> Queue {
+    pub(super) fn create(&mut self, queue: Queue, topic: Option<NewQueueTopic>) -> Queue {
         let name = queue.name.clone();
         self.change(QueueChange::Create(Box::new(queue), topic)).unwrap();
         Queue::clone(self.0.queues().named(&name).unwrap())
@@ -94,13 +94,13 @@ fn exchange(name: &str) -> Destination {
     Destination::Exchange(name.into())
 }
 
-fn plain(name: &str, topic: TopicId) -> Queue {
+pub(super) fn plain(name: &str, topic: TopicId) -> Queue {
     let mut queue = queue(name, QueueSettings::default());
     queue.topic = topic;
     queue
 }
 
-fn new_topic(name: &str) -> NewQueueTopic {
+pub(super) fn new_topic(name: &str) -> NewQueueTopic {
     let mut topic = NewQueueTopic::default();
     (topic.name, topic.partitions) = (name.into(), Some(2));
     topic

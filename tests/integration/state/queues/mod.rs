@@ -1,6 +1,7 @@
 //! Queues: the leader's backlog, the tables that a partition replicates, and the definitions in the
 //! metadata.
 
+mod defaults;
 mod lanes;
 mod metadata;
 mod model;

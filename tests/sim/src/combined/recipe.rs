@@ -146,11 +146,17 @@ impl Recipe {
             Cleanup::Protected => vec![("queue.protection", "true"), ("retention.bytes", "4096")],
             Cleanup::Trims => vec![("retention.ms", "-1")],
             Cleanup::Compaction => {
-                vec![("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01")]
+                vec![
+                    ("cleanup.policy", "compact"),
+                    ("min.cleanable.dirty.ratio", "0.01"),
+                    ("queue.protection", "false"),
+                ]
             }
         };
         configs.push(("segment.bytes", "4096"));
-        configs.extend(self.has_key_hash().then_some(("key.hash", "murmur2")));
+        // An ordered queue sets the hash by itself, unless it comes from a backup.
+        let names_hash = self.has_key_hash() && self.origin == Origin::Restored;
+        configs.extend(names_hash.then_some(("key.hash", "murmur2")));
         let configs = configs.into_iter().map(|(name, value)| (name, value.to_owned()));
         configs.chain([("max.message.bytes", self.batch_bytes_max().to_string())]).collect()
     }

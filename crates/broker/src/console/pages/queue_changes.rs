@@ -120,7 +120,7 @@ pub(in crate::console) async fn delete_preview(call: &Call) -> Outcome {
     let mut text = format!("This deletes the queue with {records}, and its bindings.");
     if queue.owns_topic {
         text += &format!(
-            " It also deletes the topic {}, unless that has another queue or deletion.protection.",
+            " It also deletes the topic {}, unless that has another reader or deletion.protection.",
             queue.topic
         );
     }

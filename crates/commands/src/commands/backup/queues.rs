@@ -70,7 +70,8 @@ async fn export_queue(
     Ok(Some((saved, hidden_exchanges)))
 }
 
-/// Gives `queue.protection` to a queue's topic that was exported before that config existed.
+/// Gives `queue.protection` to a queue's topic that was exported before that config existed, and turns it
+/// off for a compacted topic with queues, which would refuse them.
 pub(super) fn protect_earlier_topic(head: &mut Head) {
     let has = |key: &str, value: &str| head.configs.get(key).is_some_and(|own| own == value);
     if head.tidelog_backup == 1
@@ -78,6 +79,11 @@ pub(super) fn protect_earlier_topic(head: &mut Head) {
         && has("cleanup.policy", "delete")
     {
         head.configs.insert(PROTECTION_CONFIG.to_owned(), "true".to_owned());
+    }
+    if head.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+        && head.queues.iter().any(|queue| !queue.namespace.starts_with("share:"))
+    {
+        head.configs.insert(PROTECTION_CONFIG.to_owned(), "false".to_owned());
     }
 }
 
@@ -112,8 +118,7 @@ impl<'a> Import<'a> {
             .next_step("nothing was written: delete that queue, or pass --no-queues"))
     }
 
-    /// Restores the queues, and returns them. Skips those that the caller may not create,
-    /// because a protected topic keeps its records until it has a queue.
+    /// Restores the queues, and returns them.
     pub(super) async fn restore_queues(&self) -> Result<Vec<RestoredQueue>, Failure> {
         let mut restored = Vec::new();
         for saved in self.queues() {
@@ -124,11 +129,8 @@ impl<'a> Import<'a> {
                     namespace: saved.namespace.clone(),
                 }),
                 Err(failure) if failure.is_denied() => {
-                    let why = failure.lines().join(", ");
-                    warn(
-                        self.globals.color(),
-                        &format!("queue {name} is not fully restored: {why}"),
-                    );
+                    let failure = failure.at(|why| format!("queue {name}: {why}"));
+                    return Err(failure.next_step("get that permission, or add --no-queues"));
                 }
                 Err(failure) => return Err(failure.at(|why| format!("queue {name}: {why}"))),
             }

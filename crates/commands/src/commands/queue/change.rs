@@ -77,7 +77,7 @@ pub(super) async fn delete(
     );
     if summary.owns_topic {
         consequence += &format!(
-            ", and topic {} unless it has another queue or deletion.protection",
+            ", and topic {} unless it has another reader or deletion.protection",
             summary.topic
         );
     }

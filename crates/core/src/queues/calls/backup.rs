@@ -46,6 +46,7 @@ pub(crate) async fn export(
         session.may_describe(Resource::Topic(&resource))
     });
     let mut saved = SavedQueue::of(queue, exchanges);
+    saved.source_defaults = machine.defaults_to_export(queue);
     if !may_see_user(session, handle.topic()) {
         saved.forget_users();
     }
@@ -102,6 +103,8 @@ pub(super) fn new_queue(
     let mut new = NewQueue::new(name, saved.settings());
     new.topic = topic;
     new.owned_its_topic = saved.owns_topic;
+    new.is_restored = true;
+    new.source_defaults.clone_from(&saved.source_defaults);
     new.start = start;
     new.awaited_queues.clone_from(&saved.dead_letter_queues);
     new.is_start_chosen = true;

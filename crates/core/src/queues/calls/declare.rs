@@ -1,14 +1,16 @@
-//! Creates queues, and changes their settings.
+//! Creates queues.
 
-use tidelog_state::metadata::{Machine, NewQueueTopic, QueueChange};
+use std::collections::BTreeMap;
+
+use tidelog_state::metadata::{Machine, NewQueueTopic, QUEUE_TOPIC_RETENTION, QueueChange};
 use tidelog_state::queue::Delegator;
 use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, FeatureLevel, GroupName, TopicId};
 use tokio::time::Instant;
+use tracing::warn;
 
 use super::route_users::Maker;
-use super::setting_texts;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -18,10 +20,6 @@ use crate::queues::{
 };
 use crate::security::audit::changes::Change;
 use crate::{Error, invalid, limits};
-
-/// The configs of a topic that is created for a queue. The metadata adds `queue.protection`.
-const TOPIC_CONFIGS: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.bytes", "1073741824"), ("retention.ms", "86400000")];
 
 /// A body of 4 MiB, with room for its headers.
 const BATCH_BYTES_DEFAULT: usize = 4_227_072;
@@ -52,10 +50,14 @@ pub struct NewQueue {
     pub(super) is_start_omitted: bool,
     /// Whether a backup says that the topic was created for the queue.
     pub(super) owned_its_topic: bool,
+    /// Whether the queue comes from a backup, whose topic keeps the configs that it had.
+    pub(super) is_restored: bool,
     /// The user of the dead-letter target.
     pub(super) maker: Maker,
     /// See [`Queue::awaited_queues`].
     pub(super) awaited_queues: Vec<String>,
+    /// See [`Queue::source_defaults`].
+    pub(super) source_defaults: BTreeMap<String, u64>,
     /// The `max.message.bytes` of a new topic.
     pub(super) batch_bytes_max: usize,
 }
@@ -77,8 +79,10 @@ impl NewQueue {
             is_start_chosen: false,
             is_start_omitted: false,
             owned_its_topic: false,
+            is_restored: false,
             maker: Maker::Caller,
             awaited_queues: Vec::new(),
+            source_defaults: BTreeMap::new(),
             batch_bytes_max: BATCH_BYTES_DEFAULT,
         }
     }
@@ -159,14 +163,22 @@ impl Queues {
             queue.awaited_queues.clone_from(&new.awaited_queues);
         }
         if new_topic.is_none() && machine.feature_level() >= FeatureLevel::PROTECTION {
-            self.adopt_topic(&machine, new, &mut queue);
+            self.adopt_topic(&machine, new, &mut queue)?;
+        }
+        if new_topic.is_none() && new.settings.ordered && !new.is_restored {
+            crate::keys::enforce_key_hash(&self.session, topic).await?;
         }
         let audit = Change::new("CreateQueue", "Queue", &new.name, format!("topic={}", new.topic));
         let is_adopted = new_topic.is_none();
         self.change(QueueChange::Create(Box::new(queue), new_topic), audit).await?;
         if is_adopted && let Some(queue) = cluster.machine().queues().named(&new.name) {
             // Wait until each leader has fixed where the queue starts.
-            QueueHandle::new(self, queue)?.inspect(false).await?;
+            let handle = QueueHandle::new(self, queue)?;
+            handle.inspect(false).await?;
+            // The responses of AMQP and SQS have no place for this.
+            if let Some(reason) = handle.unprotected_reason().filter(|_| queue.has_safe_defaults) {
+                warn!(queue = %queue.name, topic = new.topic, reason, "a new queue is not protected");
+            }
         }
         Ok(())
     }
@@ -196,12 +208,33 @@ impl Queues {
     }
 
     /// Decides what a queue gets from a topic that exists already.
-    fn adopt_topic(&self, machine: &Machine, new: &NewQueue, queue: &mut Queue) {
+    fn adopt_topic(
+        &self,
+        machine: &Machine,
+        new: &NewQueue,
+        queue: &mut Queue,
+    ) -> Result<(), Error> {
         let may = |operation| self.session.is_allowed(operation, Resource::Topic(&new.topic));
         let configs = machine.topic(queue.topic).map(|topic| &topic.configs);
-        queue.is_guest = configs.and_then(|configs| configs.queue_protection()) == Some(true)
-            && new.topic != topic_name(&new.name)
-            && !may(Operation::AlterConfigs);
+        let has_safe_defaults = machine.gives_safe_defaults(queue);
+        if has_safe_defaults && machine.refuses_new_queues(queue.topic) {
+            let message = format!(
+                "cannot create queue {}: topic {} is compacted, which deletes unfinished records: use \
+                 another topic or a consumer group, or set cleanup.policy=delete or \
+                 queue.protection=false on the topic",
+                new.name, new.topic
+            );
+            return Err(Error::new(ErrorCode::InvalidConfig, message));
+        }
+        if has_safe_defaults {
+            queue.source_defaults.clone_from(&new.source_defaults);
+        }
+        // With `queue.protection`, the topic's owner has already agreed to a queue of the topic's name.
+        let needs_permission = match configs.and_then(|configs| configs.queue_protection()) {
+            Some(true) => new.topic != topic_name(&new.name),
+            _ => has_safe_defaults,
+        };
+        queue.is_guest = needs_permission && !may(Operation::AlterConfigs);
         queue.owns_topic =
             new.owned_its_topic && may(Operation::Delete) && may(Operation::AlterConfigs);
         let has_default_start = new.start == Start::Latest && !new.is_start_chosen;
@@ -211,10 +244,11 @@ impl Queues {
         if has_default_start || new.is_start_omitted {
             queue.id = machine.placeholder_for(queue).unwrap_or_default();
         }
+        Ok(())
     }
 
     /// The user on whose behalf a queue with these settings writes its dead letters.
-    fn delegator(
+    pub(super) fn delegator(
         &self,
         maker: &Maker,
         settings: &QueueSettings,
@@ -234,7 +268,10 @@ impl Queues {
         let mut topic = NewQueueTopic::default();
         (topic.name, topic.partitions) = (new.topic.clone(), new.partitions);
         topic.replication_factor = new.replication_factor;
-        topic.configs = TOPIC_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        // The metadata adds `queue.protection`.
+        topic.configs.push(("cleanup.policy".to_owned(), "delete".to_owned()));
+        let retention = QUEUE_TOPIC_RETENTION.map(|(key, max)| (key.to_string(), max.to_string()));
+        topic.configs.extend(retention);
         topic.configs.push(("max.message.bytes".to_owned(), new.batch_bytes_max.to_string()));
         let spreads_keys = new.settings.ordered && new.partitions > Some(1);
         if spreads_keys && cluster.machine().feature_level() >= FeatureLevel::PROTECTION {
@@ -260,7 +297,7 @@ impl Queues {
 
     /// The broker writes dead letters on the caller's behalf, so the caller must be allowed to read the
     /// queue and to write to the target.
-    fn check_settings(
+    pub(super) fn check_settings(
         &self,
         name: &QualifiedName,
         topic: &str,
@@ -276,39 +313,6 @@ impl Queues {
         }
         let ends = Ends::of_dead_letters(name, topic.to_owned(), &settings.dead_letter);
         ends.map_or(Ok(()), |ends| self.authorize_route(&ends))
-    }
-}
-
-impl QueueHandle {
-    /// Replaces the queue's settings.
-    #[inline(never)]
-    pub fn configure(&self, settings: QueueSettings) -> Response<'_, ()> {
-        self.configure_as(settings, Maker::Caller)
-    }
-
-    /// Like [`QueueHandle::configure`]. `maker` applies only if the dead-letter target changes.
-    pub(super) fn configure_as(&self, settings: QueueSettings, maker: Maker) -> Response<'_, ()> {
-        Box::pin(async move {
-            self.authorize(Access::Configure)?;
-            let queue = self.queue();
-            let mut checked = settings.clone();
-            let keeps_target = settings.dead_letter == queue.settings.dead_letter;
-            if keeps_target {
-                checked.dead_letter = DeadLetterTarget::Discard;
-            }
-            self.queues.check_settings(&queue.name, self.topic(), &checked)?;
-            let detail = setting_texts::differences(&queue.settings, &settings);
-            let audit = Change::new("ConfigureQueue", "Queue", &queue.name, detail);
-            let machine = self.target.cluster.machine();
-            maker.check_redrive(&machine, &queue.name, &checked.dead_letter)?;
-            let change = if keeps_target || machine.feature_level() < FeatureLevel::PROTECTION {
-                QueueChange::Configure(queue.id, Box::new(settings))
-            } else {
-                let delegator = self.queues.delegator(&maker, &settings)?;
-                QueueChange::Redirect(queue.id, Box::new(settings), delegator)
-            };
-            self.queues.change(change, audit).await
-        })
     }
 }
 

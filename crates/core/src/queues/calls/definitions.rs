@@ -3,6 +3,7 @@
 use tidelog_proto::v1;
 use tidelog_types::{ErrorCode, TopicName};
 
+use super::configure::Attempts;
 use super::declare::check_name;
 use super::native::{dead_letter_queue, name_of, name_to_proto, page_start, settings_of};
 use super::route_users::Maker;
@@ -32,7 +33,7 @@ pub(crate) async fn configure(
     let name = name_of(request.queue.clone());
     check_name("queue", &name)?;
     let queues = session.queues();
-    // The change replaces all settings, so it must not start from stale ones.
+    // Against stale settings, a change could look like none.
     queues.refresh().await?;
     match queues.open(&name, Access::Describe).await {
         Err(error) if request.create && error.error_code() == Ok(ErrorCode::ResourceNotFound) => {
@@ -43,6 +44,19 @@ pub(crate) async fn configure(
 }
 
 async fn alter(
+    handle: &QueueHandle,
+    request: &v1::ConfigureQueueRequest,
+) -> Result<v1::ConfigureQueueResponse, Error> {
+    let (attempts, mut handle) = (Attempts::start(), handle.clone());
+    loop {
+        match alter_once(&handle, request).await {
+            Err(error) if attempts.may_follow(&error) => handle = handle.latest().await?,
+            altered => return altered,
+        }
+    }
+}
+
+async fn alter_once(
     handle: &QueueHandle,
     request: &v1::ConfigureQueueRequest,
 ) -> Result<v1::ConfigureQueueResponse, Error> {
@@ -87,7 +101,7 @@ async fn alter(
             let source = NewQueue::new(queue.name.clone(), settings.clone());
             add_dead_letter_queue(&handle.queues, &source, request).await?;
         }
-        handle.configure_as(settings.clone(), maker).await?;
+        handle.amend(settings.clone(), maker).await?;
     }
     Ok(v1::ConfigureQueueResponse {
         before: Some(definition(handle, current)),

@@ -89,16 +89,7 @@ impl QueueHandle {
     /// Why the topic can delete unfinished records of the queue, if it can.
     #[must_use]
     pub fn unprotected_reason(&self) -> Option<&'static str> {
-        let (machine, queue) = (self.target.cluster.machine(), self.queue());
-        if machine.topic_config(queue.topic).is_some_and(|config| config.compaction.is_some()) {
-            Some("its topic is compacted")
-        } else if machine.protects(queue) {
-            None
-        } else if queue.is_guest {
-            Some("its creator could not alter the topic's configs: set queue.protection=true again")
-        } else {
-            Some("its topic does not have queue.protection=true")
-        }
+        self.target.cluster.machine().unprotected_reason(self.queue())
     }
 
     /// Whether a claim about a record's sender counts only with the header `tidelog-verified-user`.

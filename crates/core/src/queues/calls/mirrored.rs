@@ -67,6 +67,7 @@ impl Definition {
         queue.owns_topic = saved.owns_topic;
         queue.delegator = saved.delegator();
         queue.awaited_queues = new.awaited_queues;
+        queue.source_defaults = new.source_defaults;
         Ok(Self { queue, exchanges: saved.exchanges })
     }
 

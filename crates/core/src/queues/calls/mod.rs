@@ -4,11 +4,13 @@
 //! `exchange.NAME`, which need not exist.
 
 pub(crate) mod backup;
+mod configure;
 mod consumer;
 mod declare;
 pub(crate) mod definitions;
 mod exchanges;
 mod handle;
+pub(crate) mod handover;
 pub(crate) mod mirrored;
 pub(crate) mod native;
 mod redrive;

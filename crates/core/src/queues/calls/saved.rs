@@ -41,6 +41,9 @@ pub(super) struct SavedQueue {
     /// The queues that the dead-letter exchange leads to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) dead_letter_queues: Vec<String>,
+    /// See [`Queue::source_defaults`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) source_defaults: BTreeMap<String, u64>,
     pub(super) exchanges: Vec<SavedExchange>,
 }
 
@@ -125,6 +128,7 @@ impl SavedQueue {
             attributes: settings.attributes,
             delegator: queue.delegator.as_ref().map(SavedUser::of),
             dead_letter_queues: Vec::new(),
+            source_defaults: BTreeMap::new(),
             exchanges,
         }
     }

@@ -7,7 +7,8 @@ use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, GroupName, Timestamp, Top
 
 use super::exchange::is_worth_storing;
 use super::{
-    BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, QUEUES_MAX, QueueTables, RouteId,
+    Amendment, BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, QUEUES_MAX,
+    QueueTables, RouteId,
 };
 use crate::metadata::{Change, Command, Machine, Outcome, Rejection, Reply};
 use crate::queue::{Delegator, QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueId, QueueSettings};
@@ -20,10 +21,9 @@ pub enum QueueChange {
     /// proposer must compare the resulting queue with the one that it asked for. A queue that has the id of
     /// its topic's [placeholder](Queue::is_placeholder) takes over that one's progress.
     Create(Box<Queue>, Option<NewQueueTopic>),
-    /// Replaces a queue's settings.
+    /// Replaces all settings of a queue, and so undoes a concurrent change. See `Amend`.
     Configure(QueueId, Box<QueueSettings>),
-    /// Deletes a queue. It also deletes a topic that the queue owns, unless another queue uses it
-    /// or it has `deletion.protection`.
+    /// Deletes a queue, and [possibly](Machine::deletes_topic_with) its topic.
     Delete(QueueId),
     /// Creates an exchange without bindings. It does nothing if the name is taken.
     CreateExchange(QualifiedName, Exchange),
@@ -41,12 +41,21 @@ pub enum QueueChange {
     BindAs(QualifiedName, Binding, Delegator),
     /// Replaces the user of a route.
     SetUser(RouteId, Option<Delegator>),
+    /// Changes some settings of a queue. Fails with `CONDITION_FAILED` if a concurrent change conflicts.
+    Amend(QueueId, Box<Amendment>),
+    /// Sets some configs of a Kafka share group, and removes those without a value.
+    AmendShareGroup(GroupName, BTreeMap<String, Option<String>>),
+    /// Records that something besides their queues reads these topics.
+    ShareTopics(Vec<TopicId>),
 }
 
 impl QueueChange {
     /// The feature level that the change needs.
     pub(in crate::metadata) fn level(&self) -> FeatureLevel {
         match self {
+            Self::Amend(..) | Self::AmendShareGroup(..) | Self::ShareTopics(_) => {
+                FeatureLevel::SAFE_DEFAULTS
+            }
             Self::BindAs(..) | Self::SetUser(..) => FeatureLevel::ROUTES,
             Self::CreateExchange(_, exchange) if exchange.alternate_user.is_some() => {
                 FeatureLevel::ROUTES
@@ -128,6 +137,13 @@ impl Machine {
                     .set_user(route, user.clone())
                     .ok_or_else(|| not_found("the route does not exist"))?;
             }
+            QueueChange::Amend(id, amendment) => self.queues_mut().amend(*id, amendment)?,
+            QueueChange::AmendShareGroup(group, wanted) => {
+                self.queues_mut().amend_share_group(group, wanted)?;
+            }
+            QueueChange::ShareTopics(topics) => {
+                topics.iter().for_each(|topic| self.share_topic(*topic, changes));
+            }
         }
         Ok(Outcome::ConfigsSet)
     }
@@ -173,9 +189,18 @@ impl Machine {
             owns_topic: new_topic.is_some() || is_restored,
             initial_partitions: self.changeable_topic(queue.topic)?.partitions.len() as u32,
             created: now,
+            has_safe_defaults: self.gives_safe_defaults(queue),
             ..queue.clone()
         };
         placeholder.into_iter().for_each(|id| self.queues_mut().remove(id));
+        if !self.protects(&queue) {
+            // Like a consumer group, this queue relies on the topic's retention.
+            self.share_topic(queue.topic, changes);
+        }
+        if new_topic.is_none() && queue.has_safe_defaults {
+            // The topic's effective retention depends on such a queue.
+            changes.push(Change::TopicConfig(queue.topic));
+        }
         self.queues_mut().insert(queue);
         Ok(())
     }
@@ -195,11 +220,12 @@ impl Machine {
     ) -> Result<(), Rejection> {
         let Some(queue) = self.queues.get(id).cloned() else { return Ok(()) };
         self.note_use(&queue);
-        if queue.owns_topic
-            && self.queues.on_topic(queue.topic).count() == 1
-            && self.check_deletable(queue.topic).is_ok()
-        {
+        if self.deletes_topic_with(&queue) {
             self.delete_topic(queue.topic, now, changes)?;
+        } else if queue.owns_topic {
+            self.share_topic(queue.topic, changes);
+        } else if queue.has_safe_defaults {
+            changes.push(Change::TopicConfig(queue.topic));
         }
         self.queues_mut().remove(id);
         Ok(())
@@ -207,7 +233,7 @@ impl Machine {
 }
 
 impl QueueTables {
-    fn configure(
+    pub(super) fn configure(
         &mut self,
         id: QueueId,
         settings: &QueueSettings,
@@ -275,7 +301,7 @@ impl QueueTables {
         }
     }
 
-    fn configure_share_group(
+    pub(super) fn configure_share_group(
         &mut self,
         group: &GroupName,
         configs: &BTreeMap<String, String>,
@@ -320,6 +346,6 @@ fn below(count: usize, max: usize, holder: &str, what: &str) -> Result<(), Rejec
     Err(Rejection::new(ErrorCode::InvalidRequest, message))
 }
 
-fn not_found(message: &str) -> Rejection {
+pub(super) fn not_found(message: &str) -> Rejection {
     Rejection::new(ErrorCode::ResourceNotFound, message)
 }

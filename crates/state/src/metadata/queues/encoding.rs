@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::legacy::CreateWithAdditions;
 use super::{
-    Binding, Destination, Exchange, ExchangeKind, HeaderMatch, NewQueueTopic, QueueChange,
-    QueueTables, RouteId,
+    Amendment, Binding, Destination, Exchange, ExchangeKind, HeaderMatch, NewQueueTopic,
+    QueueChange, QueueTables, RouteId,
 };
 use crate::codec::{ByKey, TAGGED};
 
@@ -22,7 +22,11 @@ stored! {
         10 => Redirect(id, settings, delegator),
         13 => BindAs(name, binding, user),
         14 => SetUser(route, user),
+        15 => Amend(id, amendment),
+        16 => AmendShareGroup(group, changes),
+        17 => ShareTopics(topics),
     } was CreateWithAdditions;
+    struct Amendment { before, after, delegator };
     struct NewQueueTopic { name, partitions, replication_factor, configs, rotation, unreachable };
     enum RouteId { 0 => DeadLetters(queue), 1 => Alternate(exchange), 2 => Binding(exchange, binding) };
 

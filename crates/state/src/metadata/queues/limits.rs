@@ -3,7 +3,7 @@
 //! The proposer checks them, because existing logs and snapshots can exceed them. A removal is exempt, so
 //! that an operator can clean those up.
 
-use super::{Binding, Destination, QueueChange, QueueTables};
+use super::{Binding, Destination, QUEUE_TOPIC_RETENTION, QueueChange, QueueTables};
 use crate::queue::{Delegator, NAME_BYTES_MAX, QualifiedName, SHARE_NAMESPACE_PREFIX};
 
 /// The most bytes of a binding's headers.
@@ -44,10 +44,20 @@ impl QueueTables {
                     .awaited_queues
                     .iter()
                     .try_for_each(|name| check_name("dead-letter queue", name))?;
+                let is_limit =
+                    |name: &String| QUEUE_TOPIC_RETENTION.iter().any(|(key, _)| key.name() == name);
+                if !queue.source_defaults.keys().all(is_limit) {
+                    return Err(
+                        "source_defaults may have only retention.ms and retention.bytes".to_owned()
+                    );
+                }
                 check_user(queue.delegator.as_ref())?;
                 queue.settings.check()
             }
             QueueChange::Configure(_, settings) => settings.check(),
+            QueueChange::Amend(_, amendment) => {
+                amendment.after.check().and(check_user(amendment.delegator.as_ref()))
+            }
             QueueChange::Redirect(_, settings, user) => {
                 settings.check().and(check_user(user.as_ref()))
             }
@@ -72,6 +82,8 @@ impl QueueTables {
             QueueChange::Delete(_)
             | QueueChange::DeleteExchange(_)
             | QueueChange::Unbind(..)
+            | QueueChange::ShareTopics(_)
+            | QueueChange::AmendShareGroup(..)
             | QueueChange::ConfigureShareGroup(..) => Ok(()),
         }
     }

@@ -1,16 +1,20 @@
 //! The definitions of queues, and the exchanges that route records to them.
 //!
-//! `change` applies the commands, `exchange` routes, `protection` decides whose records retention
-//! spares, `routes` records who made each route, `limits` checks a change, and `encoding`
-//! has the formats.
+//! `change` applies the commands, `amendment` merges concurrent changes of settings, `exchange` routes,
+//! `protection` decides whose records retention spares, `readers` keeps a queue's topic for its other
+//! readers, `routes` records who made each route, `limits` checks a change, `upgrade` lists the queues
+//! that predate the defaults, and `encoding` has the formats.
 
+mod amendment;
 mod change;
 mod encoding;
 mod exchange;
 mod legacy;
 mod limits;
 mod protection;
+mod readers;
 mod routes;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +22,14 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use tidelog_types::{GroupName, Timestamp, TopicId};
 
+pub use self::amendment::Amendment;
 pub use self::change::{NewQueueTopic, QueueChange};
 pub use self::exchange::{
     Binding, Destination, Exchange, ExchangeKind, HeaderMatch, Hop, RoutedHeader,
 };
 pub use self::limits::{AWAITED_QUEUES_MAX, EXCHANGE_BYTES_MAX};
 pub(super) use self::protection::QUEUE_PROTECTION;
+pub use self::readers::QUEUE_TOPIC_RETENTION;
 pub use self::routes::{RouteId, RouteRef};
 use super::diff::differing;
 use crate::queue::{QualifiedName, Queue, QueueId, SHARE_NAMESPACE_PREFIX};

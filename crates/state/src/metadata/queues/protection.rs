@@ -1,15 +1,24 @@
-//! The topic config `queue.protection`, which makes retention spare the unfinished records of the
-//! topic's queues.
+//! Decides whose unfinished records retention spares.
+//!
+//! | The topic's `queue.protection` | Protected queues |
+//! |---|---|
+//! | `true` | all but the guests |
+//! | `false` | none |
+//! | not set | the topic's owner, and the queues [with safe defaults](Queue::has_safe_defaults) that are not guests, unless a user has limited the topic's own retention |
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_types::{FeatureLevel, TopicId, canary};
 
+use super::readers::own_limit;
 use crate::metadata::config_overrides::Catalog;
-use crate::metadata::{Change, ConfigOverrides, Machine};
+use crate::metadata::{Change, ConfigKey, ConfigOverrides, Machine, Topic, TopicConfig};
 use crate::queue::{Queue, QueueId};
 
 pub(in crate::metadata) const QUEUE_PROTECTION: &str = tidelog_types::queue::PROTECTION_CONFIG;
+
+const LIMITS: [ConfigKey; 2] = [ConfigKey::RetentionMs, ConfigKey::RetentionBytes];
 
 impl ConfigOverrides {
     /// The value of `queue.protection`, if it is set.
@@ -18,14 +27,30 @@ impl ConfigOverrides {
         self.further_text(QUEUE_PROTECTION).map(|value| value == "true")
     }
 
-    /// Whether a topic with these configs protects `queue`. Without the config, it protects the
-    /// queue that it was created for. A tool that replaces all configs with those that it knows
-    /// then does no harm.
+    /// Whether a topic with these configs protects `queue` from everything but its own retention. An
+    /// owner needs no config, so a tool that replaces all configs with those that it knows does no harm.
     pub(in crate::metadata) fn protects(&self, queue: &Queue) -> bool {
         match self.queue_protection().filter(|_| !canary!(ProtectionNeedsOwnership)) {
             Some(is_on) => is_on && !queue.is_guest,
-            None => queue.owns_topic,
+            None if canary!(ProtectionNeedsOwnership) => queue.owns_topic,
+            None => queue.owns_topic || (queue.has_safe_defaults && !queue.is_guest),
         }
+    }
+
+    /// Whether a limit that a user has set on the topic is all that keeps it from protecting `queue`.
+    fn limits(&self, queue: &Queue) -> bool {
+        LIMITS.into_iter().any(|key| self.has_users_limit(queue, key))
+            && self.protects_by_default(queue)
+    }
+
+    fn protects_by_default(&self, queue: &Queue) -> bool {
+        self.queue_protection().is_none() && !queue.owns_topic && self.protects(queue)
+    }
+
+    fn has_users_limit(&self, queue: &Queue, key: ConfigKey) -> bool {
+        own_limit(self, key).is_some_and(|limit| {
+            queue.source_defaults.get(key.name()) != Some(&limit.unsigned_abs())
+        })
     }
 }
 
@@ -33,7 +58,77 @@ impl Machine {
     /// Whether retention keeps the unfinished records of `queue`.
     #[must_use]
     pub fn protects(&self, queue: &Queue) -> bool {
-        self.topic(queue.topic).is_some_and(|topic| topic.configs.protects(queue))
+        self.topic(queue.topic)
+            .is_some_and(|Topic { configs, .. }| configs.protects(queue) && !configs.limits(queue))
+    }
+
+    /// Why the topic can delete unfinished records of `queue`, and how to prevent that.
+    #[must_use]
+    pub fn unprotected_reason(&self, queue: &Queue) -> Option<&'static str> {
+        if self.topic_config(queue.topic)?.compaction.is_some() {
+            Some("its topic is compacted")
+        } else if self.protects(queue) {
+            None
+        } else if queue.is_guest {
+            Some(
+                "its creator could not alter the topic's configs: have a user who can set \
+                 queue.protection=true on the topic",
+            )
+        } else if self.topic(queue.topic)?.configs.limits(queue) {
+            Some(
+                "its topic has its own retention.ms or retention.bytes: remove that, or set \
+                 queue.protection=true",
+            )
+        } else {
+            Some("its topic does not have queue.protection=true")
+        }
+    }
+
+    /// The value that a new queue gets for [`Queue::has_safe_defaults`].
+    #[must_use]
+    pub fn gives_safe_defaults(&self, new: &Queue) -> bool {
+        self.feature_level >= FeatureLevel::SAFE_DEFAULTS
+            && !new.is_of_share_group()
+            && !new.is_placeholder()
+    }
+
+    /// Whether a topic is compacted, and no user has accepted that for queues with
+    /// `queue.protection=false`.
+    #[must_use]
+    pub fn refuses_new_queues(&self, id: TopicId) -> bool {
+        self.topic_config(id).is_some_and(|config| config.compaction.is_some())
+            && self.topic(id).is_some_and(|topic| topic.configs.queue_protection() != Some(false))
+    }
+
+    /// Removes an inherited limit from a topic whose own limit leaves a queue unprotected. A user who
+    /// has set `retention.bytes` has not asked for jobs to be dropped after the default `retention.ms`.
+    pub(in crate::metadata) fn spare_queues(
+        &self,
+        topic: &Topic,
+        mut config: TopicConfig,
+    ) -> TopicConfig {
+        let configs = &topic.configs;
+        for queue in self.queues.on_topic(topic.id).filter(|queue| configs.limits(queue)) {
+            config.retention.take_if(|_| !configs.has_users_limit(queue, ConfigKey::RetentionMs));
+            config
+                .retention_bytes
+                .take_if(|_| !configs.has_users_limit(queue, ConfigKey::RetentionBytes));
+        }
+        config
+    }
+
+    /// The [`Queue::source_defaults`] of a copy of `queue` in another cluster.
+    #[must_use]
+    pub fn defaults_to_export(&self, queue: &Queue) -> BTreeMap<String, u64> {
+        let configs = self.topic(queue.topic).map(|topic| &topic.configs);
+        let Some(configs) = configs.filter(|configs| configs.protects_by_default(queue)) else {
+            return BTreeMap::new();
+        };
+        let config = TopicConfig::resolve(&self.configs, configs);
+        let limits = [config.retention.map(|age| age.as_millis() as u64), config.retention_bytes];
+        let inherited =
+            LIMITS.into_iter().zip(limits).filter(|(key, _)| !configs.has_users_limit(queue, *key));
+        inherited.filter_map(|(key, limit)| Some((key.name().to_owned(), limit?))).collect()
     }
 
     /// The queues on a topic whose unfinished records retention keeps.

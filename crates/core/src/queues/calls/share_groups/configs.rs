@@ -5,12 +5,14 @@ use std::ops::RangeInclusive;
 
 use jiff::{Span, SpanRelativeTo};
 use tidelog_state::metadata::QueueChange;
-use tidelog_types::{ErrorCode, Timestamp};
+use tidelog_types::{ErrorCode, FeatureLevel, Timestamp};
 
 use super::ShareGroup;
 use crate::Error;
 use crate::auth::{Operation, Resource};
 use crate::queues::calls::Response;
+use crate::queues::calls::configure::Attempts;
+use crate::queues::calls::route_users::Maker;
 use crate::queues::{QueueSettings, Start};
 use crate::security::audit::changes::Change;
 
@@ -52,36 +54,51 @@ impl ShareGroup {
             let session = &self.queues.session;
             session.authorize(Operation::AlterConfigs, Resource::Group(self.name.as_str()))?;
             self.cluster.refresh().await?;
+            let changes = BTreeMap::from_iter(changes);
             let mut configs = self.stored_configs();
-            for (name, value) in changes {
+            for (name, value) in changes.clone() {
                 match value {
                     Some(value) => configs.insert(name, value),
                     None => configs.remove(&name),
                 };
             }
-            let (settings, _) = interpret(&configs, session.core.now())?;
+            interpret(&configs, session.core.now())?;
             if validate_only {
                 return Ok(());
             }
-            let audit = || Change::new("AlterConfigs", "Group", &self.name, format!("{configs:?}"));
-            self.queues
-                .change(
-                    QueueChange::ConfigureShareGroup(self.name.clone(), configs.clone()),
-                    audit(),
-                )
-                .await?;
-            let (first, machine) = (self.queue_name(""), self.cluster.machine());
-            let queues = machine
-                .queues()
-                .from_name(&first)
-                .take_while(|it| it.name.namespace == first.namespace);
-            for id in Vec::from_iter(queues.filter(|it| it.settings != settings).map(|it| it.id)) {
-                self.queues
-                    .change(QueueChange::Configure(id, Box::new(settings.clone())), audit())
-                    .await?;
+            let detail = format!("{configs:?}");
+            let audit = || Change::new("AlterConfigs", "Group", &self.name, &detail);
+            let change = if self.cluster.machine().feature_level() >= FeatureLevel::SAFE_DEFAULTS {
+                QueueChange::AmendShareGroup(self.name.clone(), changes)
+            } else {
+                QueueChange::ConfigureShareGroup(self.name.clone(), configs)
+            };
+            self.queues.change(change, audit()).await?;
+            // A concurrent call can change the configs again, so look at the latest ones each time.
+            let attempts = Attempts::start();
+            while let Some(change) = self.next_queue_change()? {
+                match self.queues.change(change, audit()).await {
+                    Err(error) if attempts.may_follow(&error) => self.cluster.refresh().await?,
+                    changed => changed?,
+                }
             }
             Ok(())
         })
+    }
+
+    /// The change to the first of the group's queues whose settings differ from the group's configs.
+    fn next_queue_change(&self) -> Result<Option<QueueChange>, Error> {
+        let (first, machine) = (self.queue_name(""), self.cluster.machine());
+        let configs = machine.queues().share_group_configs(self.name.as_str()).cloned();
+        let (settings, _) =
+            interpret(&configs.unwrap_or_default(), self.queues.session.core.now())?;
+        let outdated = machine
+            .queues()
+            .from_name(&first)
+            .take_while(|queue| queue.name.namespace == first.namespace)
+            .find(|queue| queue.settings != settings)
+            .cloned();
+        outdated.map(|queue| self.queues.amendment(&queue, settings, &Maker::Caller)).transpose()
     }
 
     /// How long the group's members may keep a record, in milliseconds.
