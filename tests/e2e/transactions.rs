@@ -80,9 +80,12 @@ async fn a_backup_has_only_the_committed_records() {
     write(&mut producer, "first").await.commit().await.unwrap();
     write(&mut producer, "aborted").await.abort().await.unwrap();
     write(&mut producer, "second").await.commit().await.unwrap();
-    let _open = write(&mut producer, "open").await;
+    let open = write(&mut producer, "open").await;
     let file = stage.dir().join("ledger.jsonl");
-    tidelog(&stage, &["topic", "export", TOPIC, "--to", file.to_str().unwrap()]).succeeded();
+    let export = ["topic", "export", TOPIC, "--to", file.to_str().unwrap()];
+    tidelog(&stage, &[&export[..], &["--wait", "1s"]].concat()).refused(1, &["open transaction"]);
+    open.abort().await.unwrap();
+    tidelog(&stage, &export).succeeded();
     tidelog(&stage, &["topic", "import", file.to_str().unwrap(), "--into", "copy"]).succeeded();
     assert_eq!(consume(&stage, "copy"), "first\nsecond\n");
 }

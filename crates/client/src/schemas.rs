@@ -67,6 +67,9 @@ pub struct Registered {
     /// The name and the text of each schema that it refers to, directly or not. Each follows those
     /// that it needs.
     pub dependencies: Vec<(String, String)>,
+    /// The subject that it was read from. If it was read by id, all subjects that have it and that the
+    /// client may describe.
+    pub subjects: Vec<String>,
 }
 
 /// A subject that has versions.
@@ -127,6 +130,30 @@ impl Schemas {
         Ok((SchemaId(response.id), response.version))
     }
 
+    /// Adds a schema from another registry to a subject, with its id, and with its `version` or else the next
+    /// one. Returns the version. Compatibility is not checked. It needs feature level 27.
+    ///
+    /// # Errors
+    /// If the id or the version names another schema. A new id needs `AlterConfigs` on the cluster.
+    pub async fn import(
+        &self,
+        subject: &str,
+        schema: &Schema,
+        id: SchemaId,
+        version: Option<u32>,
+    ) -> Result<u32, Error> {
+        let request = v1::RegisterSchemaRequest {
+            id: id.0,
+            version: version.unwrap_or(0),
+            ..registration(subject, schema)
+        };
+        let response = request!(self, register_schema, request).await?;
+        if response.id != id.0 {
+            return Err(Error::protocol(ANY_BROKER, "it has given the schema another id"));
+        }
+        Ok(response.version)
+    }
+
     /// Checks that [`Schemas::register`] would accept a schema.
     ///
     /// # Errors
@@ -149,21 +176,7 @@ impl Schemas {
         schema: &Schema,
         validate_only: bool,
     ) -> Result<v1::RegisterSchemaResponse, Error> {
-        let references = schema
-            .references
-            .iter()
-            .cloned()
-            .map(|(name, subject, version)| v1::SchemaReference { name, subject, version });
-        let schema = v1::Schema {
-            format: schema.format.to_string(),
-            text: schema.text.clone(),
-            references: references.collect(),
-        };
-        let request = v1::RegisterSchemaRequest {
-            subject: subject.to_owned(),
-            schema: Some(schema),
-            validate_only,
-        };
+        let request = v1::RegisterSchemaRequest { validate_only, ..registration(subject, schema) };
         request!(self, register_schema, request).await
     }
 
@@ -198,6 +211,7 @@ impl Schemas {
             version: Some(response.version).filter(|it| *it > 0),
             schema: Schema { format: word(&format)?, text, references },
             dependencies: response.dependencies.into_iter().map(|it| (it.name, it.text)).collect(),
+            subjects: response.subjects,
         })
     }
 
@@ -281,6 +295,24 @@ impl Schemas {
         }
         let response = request!(self, configure_subject, request).await?;
         Ok((word(&response.compatibility)?, word(&response.mode)?))
+    }
+}
+
+fn registration(subject: &str, schema: &Schema) -> v1::RegisterSchemaRequest {
+    let references = schema
+        .references
+        .iter()
+        .cloned()
+        .map(|(name, subject, version)| v1::SchemaReference { name, subject, version });
+    let schema = v1::Schema {
+        format: schema.format.to_string(),
+        text: schema.text.clone(),
+        references: references.collect(),
+    };
+    v1::RegisterSchemaRequest {
+        subject: subject.to_owned(),
+        schema: Some(schema),
+        ..Default::default()
     }
 }
 

@@ -46,7 +46,7 @@ class Operator:
     def restore(self, topic: str, folder: Path) -> None:
         """Exports a topic, deletes it with its queues, and imports it."""
         backup = str(folder / unique("backup"))
-        self.run("topic", "export", topic, "--to", backup)
+        self.run("topic", "export", topic, "--to", backup, "--dead-letters=false")
         self.run("topic", "delete", topic, "-y")
         self.run("topic", "import", backup)
 

@@ -51,7 +51,7 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         ("Keep records for 14 days, unless a topic says otherwise", "tidelog topic defaults --set retention.ms=14d"),
     ]),
     ("topic export", &[
-        ("Write a topic and its groups' offsets to a file", "tidelog topic export orders --to orders.jsonl --groups"),
+        ("Write a topic and its groups' offsets to a file", "tidelog topic export orders --to orders.jsonl"),
     ]),
     ("topic import", &[
         ("Create a topic from an exported file", "tidelog topic import orders.jsonl --into orders-restored"),
@@ -108,6 +108,9 @@ const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ]),
     ("cluster remove", &[
         ("Remove broker 5 after its drain", "tidelog cluster remove 5"),
+    ]),
+    ("cluster stop-waiting", &[
+        ("Resume the partitions that wait for broker 3, which will not return", "tidelog cluster stop-waiting 3"),
     ]),
     ("cluster replace", &[
         ("Admit broker 3, which is running with a new, empty disk", "tidelog cluster replace 3"),

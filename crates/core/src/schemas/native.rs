@@ -16,6 +16,13 @@ pub(crate) async fn register(
 ) -> Result<v1::RegisterSchemaResponse, Error> {
     let (registry, subject, schema) =
         (session.schemas(), &request.subject, &request.schema.unwrap_or_default());
+    if request.id > 0 && !request.validate_only {
+        let number = Some(request.version).filter(|number| *number > 0);
+        let version = Box::pin(registry.import(subject, schema, SchemaId(request.id), number));
+        return Ok(v1::RegisterSchemaResponse { id: request.id, version: version.await? });
+    } else if request.id > 0 || request.version > 0 {
+        return Err(invalid("`version` needs `id`, which cannot be combined with `validate_only`"));
+    }
     let version = match request.validate_only {
         true => registry.look_up(subject, schema, Deleted::Hidden).await.ok(),
         false => Some(registry.register(subject, schema, Import::default()).await?),
@@ -37,10 +44,12 @@ pub(crate) async fn get(
     request: v1::GetSchemaRequest,
 ) -> Result<v1::GetSchemaResponse, Error> {
     let (registry, number) = (session.schemas(), Some(request.version).filter(|it| *it > 0));
-    let version = match request.id {
-        0 => registry.version(&request.subject, number, Deleted::Hidden).await?,
-        id => registry.uses(SchemaId(id)).await?.swap_remove(0),
+    let mut uses = match request.id {
+        0 => vec![registry.version(&request.subject, number, Deleted::Hidden).await?],
+        id => registry.uses(SchemaId(id)).await?,
     };
+    let subjects = uses.iter().map(|version| version.subject.clone()).collect();
+    let version = uses.swap_remove(0);
     let references = version.schema.references.iter().map(|it| v1::SchemaReference {
         name: it.name.clone(),
         subject: it.subject.clone(),
@@ -56,6 +65,7 @@ pub(crate) async fn get(
         dependencies: dependencies
             .map(|it| v1::SchemaDependency { name: it.name, text: it.text })
             .collect(),
+        subjects,
     })
 }
 

@@ -7,12 +7,14 @@ use tidelog_schema::Schema;
 use tidelog_state::metadata::{
     SCHEMA_NUMBER_MAX, SchemaChange, SchemaTables, StoredReference, StoredSchema,
 };
+use tidelog_types::FeatureLevel;
 use tidelog_types::schema::{RegistryMode, SCHEMA_BYTES_MAX, SchemaFormat, SchemaId};
 
 use super::change::{Outcome, check_writable};
 use super::read::{existing_versions, version, versions};
 use super::{Deleted, Problem, Registry, RegistryError, Response, Version, parsed};
 use crate::auth::{Operation, Resource};
+use crate::cluster::rejected;
 use crate::limits;
 use crate::security::audit::changes::Change;
 use crate::security::call_limits::Class;
@@ -134,6 +136,46 @@ impl Registry<'_> {
             })
             .await
         })
+    }
+
+    /// For a backup: adds a version with its id, and with its `number` or else the next one. Returns the number.
+    pub(super) async fn import(
+        &self,
+        subject: &str,
+        schema: &v1::Schema,
+        id: SchemaId,
+        number: Option<u32>,
+    ) -> Result<u32, RegistryError> {
+        self.authorize(Operation::Write, subject)?;
+        let machine = self.session.core.cluster()?.machine();
+        machine.require(FeatureLevel::SAFE_DEFAULTS, "importing a schema").map_err(rejected)?;
+        let _permit = self.session.admit(Class::Schema)?;
+        let audit = Change::new("RegisterSchema", "Subject", subject, format_args!("id={id}"));
+        self.change(audit, |tables| Box::pin(self.plan_import(tables, subject, schema, id, number)))
+            .await
+    }
+
+    async fn plan_import(
+        &self,
+        tables: Arc<SchemaTables>,
+        subject: &str,
+        schema: &v1::Schema,
+        id: SchemaId,
+        number: Option<u32>,
+    ) -> Result<Outcome<u32>, RegistryError> {
+        if tables.schema(id).is_none() {
+            // As in `register`, a very high id would exhaust the counter of all subjects.
+            self.session.authorize(Operation::AlterConfigs, Resource::Cluster)?;
+        }
+        let all = versions(&tables, subject, Deleted::Included);
+        let known = all.iter().rfind(|version| version.id == id).map(|version| version.number);
+        let number = number.or(known).unwrap_or(all.last().map_or(1, |last| last.number + 1));
+        match self.plan_copy(Arc::clone(&tables), subject, schema, id, number).await? {
+            Outcome::Done(()) => Ok(Outcome::Done(number)),
+            Outcome::Propose(change) => {
+                check_writable(&tables, subject).map(|()| Outcome::Propose(change))
+            }
+        }
     }
 
     /// For a mirror: adds a version with its id and number in any mode, unless it is there.

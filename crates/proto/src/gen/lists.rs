@@ -25,6 +25,7 @@ rpcs! {
     DescribeBalancerRequest -> DescribeBalancerResponse, "AdminService/DescribeBalancer";
     CancelRebalanceRequest -> CancelRebalanceResponse, "AdminService/CancelRebalance";
     ReplaceBrokerRequest -> ReplaceBrokerResponse, "BrokerAdminService/ReplaceBroker";
+    StopWaitingRequest -> StopWaitingResponse, "BrokerAdminService/StopWaiting";
     SetReplicationFactorRequest -> SetReplicationFactorResponse, "TopicAdminService/SetReplicationFactor";
     DescribeTopicDefaultsRequest -> DescribeTopicDefaultsResponse, "TopicAdminService/DescribeTopicDefaults";
     AlterTopicDefaultsRequest -> AlterTopicDefaultsResponse, "TopicAdminService/AlterTopicDefaults";
@@ -137,6 +138,7 @@ rpcs! {
     WriteMarkersRequest -> WriteMarkersResponse, "TransactionPeerService/WriteMarkers";
     DispatchRequest -> DispatchResponse, "QueuePeerService/Dispatch";
     ReportAvailabilityRequest -> ReportAvailabilityResponse, "HealthPeerService/ReportAvailability";
+    EndWaitsRequest -> EndWaitsResponse, "HealthPeerService/EndWaits";
     ReportActivityRequest -> ReportActivityResponse, "ActivityPeerService/ReportActivity";
     RequestReplacementRequest -> RequestReplacementResponse, "ReplacementPeerService/RequestReplacement";
     ApproveReplacementRequest -> ApproveReplacementResponse, "ReplacementPeerService/ApproveReplacement";
@@ -144,6 +146,10 @@ rpcs! {
     CopyOffsetsRequest -> CopyOffsetsResponse, "MirrorPeerService/CopyOffsets";
     ReportRemoteRequest -> ReportRemoteResponse, "RemotePeerService/ReportRemote";
     RestoreOffsetsRequest -> RestoreOffsetsResponse, "RemotePeerService/RestoreOffsets";
+    VerifyObjectRequest -> VerifyObjectResponse, "RemotePeerService/VerifyObject";
+    ReportDamageRequest -> ReportDamageResponse, "RemotePeerService/ReportDamage";
+    RecoverBlockRequest -> RecoverBlockResponse, "RemotePeerService/RecoverBlock";
+    SurveyKeysRequest -> SurveyKeysResponse, "KeyPeerService/SurveyKeys";
 }
 
 /// Calls the macro `$then` with the trait and the unary RPCs of a public service, and then `$rest`.
@@ -180,6 +186,7 @@ macro_rules! with_unary_rpcs {
     (BrokerAdminService, $then:ident $($rest:tt)*) => { $then! {
         broker_admin_service_server::BrokerAdminService {
             replace_broker(ReplaceBrokerRequest) -> ReplaceBrokerResponse;
+            stop_waiting(StopWaitingRequest) -> StopWaitingResponse;
         } $($rest)*
     } };
     (TopicAdminService, $then:ident $($rest:tt)*) => { $then! {
@@ -357,6 +364,7 @@ macro_rules! with_messages {
         LeaderHint
         TopicPartition
         OffsetSpec
+        RetentionLimits
         Record
         RecordHeader
         ConfigEntry
@@ -422,6 +430,8 @@ macro_rules! with_messages {
         RemoveBrokerResponse
         ReplaceBrokerRequest
         ReplaceBrokerResponse
+        StopWaitingRequest
+        StopWaitingResponse
         FinalizeUpgradeRequest
         FinalizeUpgradeResponse
         Feature
@@ -787,9 +797,11 @@ macro_rules! with_messages {
         AppendUniqueOperation
         DispatchResponse
         LeasedRecord
+        EndWaitsRequest
+        EndWaitsResponse
         ReportAvailabilityRequest
         ReportAvailabilityResponse
-        TornTailWait
+        ElectionWait
         ReportActivityRequest
         ReportActivityResponse
         ActivityOfQueue
@@ -810,5 +822,13 @@ macro_rules! with_messages {
         RemoteReplica
         RestoreOffsetsRequest
         RestoreOffsetsResponse
+        VerifyObjectRequest
+        VerifyObjectResponse
+        ReportDamageRequest
+        ReportDamageResponse
+        RecoverBlockRequest
+        RecoverBlockResponse
+        SurveyKeysRequest
+        SurveyKeysResponse
     } };
 }

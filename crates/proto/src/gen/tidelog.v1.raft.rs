@@ -735,6 +735,12 @@ pub struct GroupStanding {
     /// Whether the replica is out of service because it must catch up after a power loss.
     #[prost(bool, tag = "5")]
     pub behind: bool,
+    /// Whether the replica is in service, but its votes are restricted because it may have lost entries.
+    #[prost(bool, tag = "6")]
+    pub restricted: bool,
+    /// The term in which the replica leads, if it does.
+    #[prost(uint64, optional, tag = "7")]
+    pub leader_term: ::core::option::Option<u64>,
 }
 /// DispatchRequest is an operation on a queue in one partition. Each is safe to retry.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -952,6 +958,16 @@ pub struct LeasedRecord {
     #[prost(int64, optional, tag = "6")]
     pub enqueue_time_ms: ::core::option::Option<i64>,
 }
+/// EndWaitsRequest names a broker.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndWaitsRequest {
+    /// The broker that no replica is to wait for.
+    #[prost(uint32, tag = "1")]
+    pub broker_id: u32,
+}
+/// EndWaitsResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndWaitsResponse {}
 /// ReportAvailabilityRequest has no arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportAvailabilityRequest {}
@@ -963,7 +979,7 @@ pub struct ReportAvailabilityResponse {
     pub writable_groups: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// The replicas on this broker that block an election.
     #[prost(message, repeated, tag = "2")]
-    pub waits: ::prost::alloc::vec::Vec<TornTailWait>,
+    pub waits: ::prost::alloc::vec::Vec<ElectionWait>,
     /// As in ClusterHealthResponse, for the partitions that this broker leads.
     #[prost(string, repeated, tag = "3")]
     pub queue_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -986,19 +1002,16 @@ pub struct ReportAvailabilityResponse {
     #[prost(string, repeated, tag = "9")]
     pub balancer_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// TornTailWait is a replica that discarded an incomplete write, and waits for other voters to tell
-/// whether that write was committed.
+/// ElectionWait is a replica that may have lost acked entries, and waits for other voters to tell
+/// whether they were committed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TornTailWait {
+pub struct ElectionWait {
     /// The Raft group.
     #[prost(bytes = "bytes", tag = "1")]
     pub group: ::prost::bytes::Bytes,
     /// The brokers whose replicas don't respond.
     #[prost(uint32, repeated, tag = "2")]
     pub absent_broker_ids: ::prost::alloc::vec::Vec<u32>,
-    /// The time until the replica gives up and votes again.
-    #[prost(uint64, tag = "3")]
-    pub remaining_ms: u64,
 }
 /// ReportActivityRequest has no arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1260,6 +1273,141 @@ pub struct RestoreOffsetsRequest {
 /// RestoreOffsetsResponse confirms that they are committed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreOffsetsResponse {}
+/// VerifyObjectRequest names a data object.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyObjectRequest {
+    /// The id of the topic.
+    #[prost(string, tag = "1")]
+    pub topic_id: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// An encoded page with the object's row.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub row: ::prost::bytes::Bytes,
+    /// How long ago an earlier verification may have ended.
+    #[prost(uint64, tag = "4")]
+    pub age_max_ms: u64,
+}
+/// VerifyObjectResponse has the result.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyObjectResponse {
+    /// Whether the object exists, and all its checksums match.
+    #[prost(bool, tag = "1")]
+    pub is_intact: bool,
+}
+/// ReportDamageRequest has the offsets whose objects are missing or corrupt.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportDamageRequest {
+    /// The id of the topic.
+    #[prost(string, tag = "1")]
+    pub topic_id: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The encoded offsets.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub damage: ::prost::bytes::Bytes,
+}
+/// ReportDamageResponse confirms that the leader has recorded them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportDamageResponse {}
+/// RecoverBlockRequest selects stable records.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverBlockRequest {
+    /// The id of the topic.
+    #[prost(string, tag = "1")]
+    pub topic_id: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The first offset.
+    #[prost(uint64, tag = "3")]
+    pub start: u64,
+    /// The offset after the last one.
+    #[prost(uint64, tag = "4")]
+    pub end: u64,
+}
+/// RecoverBlockResponse has the first of those records.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverBlockResponse {
+    /// An encoded block of a data object.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub block: ::prost::bytes::Bytes,
+}
+/// SurveyKeysRequest names a partition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurveyKeysRequest {
+    /// The partition's Raft group, encoded as in RaftRequest.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub partition: ::prost::bytes::Bytes,
+    /// The topic's partition count.
+    #[prost(uint32, tag = "2")]
+    pub partitions: u32,
+    /// Which records to report.
+    #[prost(enumeration = "survey_keys_request::Counted", tag = "3")]
+    pub counted: i32,
+    /// The topic's key.hash, which the leader must enforce before it reads. Empty if there is none.
+    #[prost(string, tag = "4")]
+    pub enforced_hash: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `SurveyKeysRequest`.
+pub mod survey_keys_request {
+    /// Counted says which misplaced records matter.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Counted {
+        /// The same as COUNTED_ALL_RECORDS.
+        Unspecified = 0,
+        /// Every record with a key.
+        AllRecords = 1,
+        /// Those whose key is not empty. librdkafka spreads empty keys at random.
+        KeyedRecords = 2,
+        /// Of those, the ones whose key is not deleted in this partition.
+        LiveKeys = 3,
+    }
+    impl Counted {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "COUNTED_UNSPECIFIED",
+                Self::AllRecords => "COUNTED_ALL_RECORDS",
+                Self::KeyedRecords => "COUNTED_KEYED_RECORDS",
+                Self::LiveKeys => "COUNTED_LIVE_KEYS",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "COUNTED_UNSPECIFIED" => Some(Self::Unspecified),
+                "COUNTED_ALL_RECORDS" => Some(Self::AllRecords),
+                "COUNTED_KEYED_RECORDS" => Some(Self::KeyedRecords),
+                "COUNTED_LIVE_KEYS" => Some(Self::LiveKeys),
+                _ => None,
+            }
+        }
+    }
+}
+/// SurveyKeysResponse covers every acknowledged record of the partition.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SurveyKeysResponse {
+    /// For each hash that puts some key into another partition, the offset of such a record.
+    #[prost(map = "string, int64", tag = "1")]
+    pub misplaced: ::std::collections::HashMap<::prost::alloc::string::String, i64>,
+}
 /// Generated client implementations.
 pub mod raft_service_client {
     #![allow(
@@ -3281,6 +3429,31 @@ pub mod health_peer_service_client {
                 );
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// EndWaits carries out, on this broker, a StopWaiting call that another broker has authorized.
+        pub async fn end_waits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EndWaitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EndWaitsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.HealthPeerService/EndWaits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.HealthPeerService", "EndWaits"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3303,6 +3476,17 @@ pub mod health_peer_service_server {
             request: tonic::Request<super::ReportAvailabilityRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ReportAvailabilityResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+        /// EndWaits carries out, on this broker, a StopWaiting call that another broker has authorized.
+        async fn end_waits(
+            &self,
+            request: tonic::Request<super::EndWaitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EndWaitsResponse>,
             tonic::Status,
         > {
             drop(request);
@@ -3420,6 +3604,51 @@ pub mod health_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportAvailabilitySvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.HealthPeerService/EndWaits" => {
+                    #[allow(non_camel_case_types)]
+                    struct EndWaitsSvc<T: HealthPeerService>(pub Arc<T>);
+                    impl<
+                        T: HealthPeerService,
+                    > tonic::server::UnaryService<super::EndWaitsRequest>
+                    for EndWaitsSvc<T> {
+                        type Response = super::EndWaitsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EndWaitsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as HealthPeerService>::end_waits(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EndWaitsSvc(inner);
                         let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -4690,6 +4919,81 @@ pub mod remote_peer_service_client {
                 );
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// VerifyObject verifies the checksums of a data object, so that a follower need not download it.
+        pub async fn verify_object(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VerifyObjectRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VerifyObjectResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemotePeerService/VerifyObject",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemotePeerService", "VerifyObject"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// ReportDamage tells a partition's leader about the damaged objects that a follower has found.
+        pub async fn report_damage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportDamageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportDamageResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemotePeerService/ReportDamage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemotePeerService", "ReportDamage"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// RecoverBlock reads records from the receiving broker's disk, to replace a damaged object.
+        pub async fn recover_block(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecoverBlockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecoverBlockResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemotePeerService/RecoverBlock",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemotePeerService", "RecoverBlock"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4723,6 +5027,39 @@ pub mod remote_peer_service_server {
             request: tonic::Request<super::RestoreOffsetsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RestoreOffsetsResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+        /// VerifyObject verifies the checksums of a data object, so that a follower need not download it.
+        async fn verify_object(
+            &self,
+            request: tonic::Request<super::VerifyObjectRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VerifyObjectResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+        /// ReportDamage tells a partition's leader about the damaged objects that a follower has found.
+        async fn report_damage(
+            &self,
+            request: tonic::Request<super::ReportDamageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportDamageResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+        /// RecoverBlock reads records from the receiving broker's disk, to replace a damaged object.
+        async fn recover_block(
+            &self,
+            request: tonic::Request<super::RecoverBlockRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecoverBlockResponse>,
             tonic::Status,
         > {
             drop(request);
@@ -4898,6 +5235,144 @@ pub mod remote_peer_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/tidelog.v1.RemotePeerService/VerifyObject" => {
+                    #[allow(non_camel_case_types)]
+                    struct VerifyObjectSvc<T: RemotePeerService>(pub Arc<T>);
+                    impl<
+                        T: RemotePeerService,
+                    > tonic::server::UnaryService<super::VerifyObjectRequest>
+                    for VerifyObjectSvc<T> {
+                        type Response = super::VerifyObjectResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VerifyObjectRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemotePeerService>::verify_object(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VerifyObjectSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.RemotePeerService/ReportDamage" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportDamageSvc<T: RemotePeerService>(pub Arc<T>);
+                    impl<
+                        T: RemotePeerService,
+                    > tonic::server::UnaryService<super::ReportDamageRequest>
+                    for ReportDamageSvc<T> {
+                        type Response = super::ReportDamageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportDamageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemotePeerService>::report_damage(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportDamageSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.RemotePeerService/RecoverBlock" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecoverBlockSvc<T: RemotePeerService>(pub Arc<T>);
+                    impl<
+                        T: RemotePeerService,
+                    > tonic::server::UnaryService<super::RecoverBlockRequest>
+                    for RecoverBlockSvc<T> {
+                        type Response = super::RecoverBlockResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecoverBlockRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemotePeerService>::recover_block(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecoverBlockSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -4935,6 +5410,305 @@ pub mod remote_peer_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.RemotePeerService";
     impl<T> tonic::server::NamedService for RemotePeerServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod key_peer_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// KeyPeerService checks where keys are stored.
+    #[derive(Debug, Clone)]
+    pub struct KeyPeerServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> KeyPeerServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> KeyPeerServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            KeyPeerServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// SurveyKeys looks for misplaced keys in a partition that the receiving broker leads. It fails with
+        /// OFFSET_NOT_AVAILABLE while the leader is still reading, and a retry continues from there.
+        pub async fn survey_keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SurveyKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SurveyKeysResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.KeyPeerService/SurveyKeys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.KeyPeerService", "SurveyKeys"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod key_peer_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with KeyPeerServiceServer.
+    #[async_trait]
+    pub trait KeyPeerService: std::marker::Send + std::marker::Sync + 'static {
+        /// SurveyKeys looks for misplaced keys in a partition that the receiving broker leads. It fails with
+        /// OFFSET_NOT_AVAILABLE while the leader is still reading, and a retry continues from there.
+        async fn survey_keys(
+            &self,
+            request: tonic::Request<super::SurveyKeysRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SurveyKeysResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
+    }
+    /// KeyPeerService checks where keys are stored.
+    #[derive(Debug)]
+    pub struct KeyPeerServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> KeyPeerServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for KeyPeerServiceServer<T>
+    where
+        T: KeyPeerService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.KeyPeerService/SurveyKeys" => {
+                    #[allow(non_camel_case_types)]
+                    struct SurveyKeysSvc<T: KeyPeerService>(pub Arc<T>);
+                    impl<
+                        T: KeyPeerService,
+                    > tonic::server::UnaryService<super::SurveyKeysRequest>
+                    for SurveyKeysSvc<T> {
+                        type Response = super::SurveyKeysResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SurveyKeysRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyPeerService>::survey_keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SurveyKeysSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for KeyPeerServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.KeyPeerService";
+    impl<T> tonic::server::NamedService for KeyPeerServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -184,7 +184,7 @@ pub struct TopicPartition {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OffsetSpec {
     /// How the offset is selected.
-    #[prost(oneof = "offset_spec::Spec", tags = "1, 2, 3")]
+    #[prost(oneof = "offset_spec::Spec", tags = "1, 2, 3, 4")]
     pub spec: ::core::option::Option<offset_spec::Spec>,
 }
 /// Nested message and enum types in `OffsetSpec`.
@@ -201,7 +201,20 @@ pub mod offset_spec {
         /// The start or the end of the log.
         #[prost(enumeration = "super::OffsetBound", tag = "3")]
         Bound(i32),
+        /// The first record that retention would keep, with these limits.
+        #[prost(message, tag = "4")]
+        Retention(super::RetentionLimits),
     }
+}
+/// RetentionLimits say which whole segments retention deletes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetentionLimits {
+    /// Those whose records were all appended before this time, as with `retention.ms`.
+    #[prost(int64, optional, tag = "1")]
+    pub appended_before_ms: ::core::option::Option<i64>,
+    /// Those without which the partition still has this size, as with `retention.bytes`.
+    #[prost(uint64, optional, tag = "2")]
+    pub bytes: ::core::option::Option<u64>,
 }
 /// Record is a decoded record, for clients that don't encode Kafka record batches.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -680,7 +693,8 @@ pub struct ClusterHealthResponse {
     /// don't affect `status`.
     #[prost(string, repeated, tag = "16")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The brokers that offline partitions wait for after a torn tail.
+    /// The brokers that offline partitions wait for, because they may hold the only copy of acked
+    /// records.
     #[prost(message, repeated, tag = "17")]
     pub awaited_brokers: ::prost::alloc::vec::Vec<AwaitedBroker>,
     /// One line for each queue partition that has set records aside, or has recently dropped or misplaced
@@ -734,8 +748,8 @@ pub struct BrokerReplacement {
     pub advice: ::prost::alloc::string::String,
 }
 /// AwaitedBroker is a broker whose absence keeps Raft groups without a leader. Another replica of
-/// each has discarded an incomplete write (a torn tail), and this broker may hold the only copy.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+/// each may have lost acked records, and this broker may hold the only copy. The wait has no timeout.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AwaitedBroker {
     /// Id of the broker.
     #[prost(uint32, tag = "1")]
@@ -743,9 +757,9 @@ pub struct AwaitedBroker {
     /// Number of Raft groups that wait for it: partitions, and possibly the metadata.
     #[prost(uint32, tag = "2")]
     pub raft_groups: u32,
-    /// Time until the last of these waits times out.
-    #[prost(uint64, tag = "3")]
-    pub remaining_ms: u64,
+    /// The names of the first ten, such as `orders/0` or `metadata`.
+    #[prost(string, repeated, tag = "4")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// OneWayLink is a broken direction between two brokers. The opposite direction works.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1205,6 +1219,20 @@ pub struct ReplaceBrokerResponse {
     /// The broker's new incarnation.
     #[prost(uint32, tag = "1")]
     pub incarnation: u32,
+}
+/// StopWaitingRequest names a broker.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StopWaitingRequest {
+    /// The awaited broker.
+    #[prost(uint32, tag = "1")]
+    pub broker_id: u32,
+}
+/// StopWaitingResponse confirms that the waits are ending.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StopWaitingResponse {
+    /// Number of Raft groups that waited for the broker.
+    #[prost(uint32, tag = "1")]
+    pub raft_groups: u32,
 }
 /// FinalizeUpgradeRequest names a feature level.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3737,7 +3765,7 @@ pub mod broker_admin_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// BrokerAdminService replaces brokers.
+    /// BrokerAdminService deals with brokers that have lost their disk or do not return.
     #[derive(Debug, Clone)]
     pub struct BrokerAdminServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -3837,6 +3865,33 @@ pub mod broker_admin_service_client {
                 );
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// StopWaiting ends all waits for one of ClusterHealth's `awaited_brokers`. Acked records that only
+        /// that broker has are lost. It needs no metadata quorum, and does nothing if no Raft group waits
+        /// for the broker.
+        pub async fn stop_waiting(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StopWaitingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StopWaitingResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::AnyCodec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.BrokerAdminService/StopWaiting",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.BrokerAdminService", "StopWaiting"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3868,8 +3923,21 @@ pub mod broker_admin_service_server {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not implement the method"))
         }
+        /// StopWaiting ends all waits for one of ClusterHealth's `awaited_brokers`. Acked records that only
+        /// that broker has are lost. It needs no metadata quorum, and does nothing if no Raft group waits
+        /// for the broker.
+        async fn stop_waiting(
+            &self,
+            request: tonic::Request<super::StopWaitingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StopWaitingResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        }
     }
-    /// BrokerAdminService replaces brokers.
+    /// BrokerAdminService deals with brokers that have lost their disk or do not return.
     #[derive(Debug)]
     pub struct BrokerAdminServiceServer<T> {
         inner: Arc<T>,
@@ -3977,6 +4045,52 @@ pub mod broker_admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReplaceBrokerSvc(inner);
+                        let codec = crate::unary::AnyCodec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.BrokerAdminService/StopWaiting" => {
+                    #[allow(non_camel_case_types)]
+                    struct StopWaitingSvc<T: BrokerAdminService>(pub Arc<T>);
+                    impl<
+                        T: BrokerAdminService,
+                    > tonic::server::UnaryService<super::StopWaitingRequest>
+                    for StopWaitingSvc<T> {
+                        type Response = super::StopWaitingResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StopWaitingRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BrokerAdminService>::stop_waiting(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StopWaitingSvc(inner);
                         let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -8861,6 +8975,9 @@ pub struct KeyScanRequest {
     /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "7")]
     pub timeout_ms: u32,
+    /// Also returns the keys whose latest record is a tombstone.
+    #[prost(bool, tag = "8")]
+    pub include_tombstones: bool,
 }
 /// KeyScanResponse is one page of a scan. A scan is not a snapshot: each value is at least as recent as
 /// the start of its page's call.
@@ -8941,9 +9058,10 @@ pub mod key_service_client {
     /// KeyService appends and reads by key. Any broker accepts its calls, and hides a failover for up to
     /// the call's timeout. The cluster must be at feature level 13.
     ///
-    /// A key's partition is chosen with murmur2, as by Kafka's Java client. Besides the common errors of
-    /// LogService, every call can fail with:
-    /// INVALID_REQUEST       the topic lacks the config that the call needs
+    /// A key's partition is chosen with the topic's key.hash, or else with murmur2, as by Kafka's Java client.
+    /// Besides the common errors of LogService, every call can fail with:
+    /// INVALID_REQUEST       the topic lacks the config that the call needs, or a read that names no
+    /// partition could be stale, because its key is misplaced
     /// OFFSET_NOT_AVAILABLE  the index is being rebuilt, or waits for an open transaction; retry
     #[derive(Debug, Clone)]
     pub struct KeyServiceClient<T> {
@@ -9246,9 +9364,10 @@ pub mod key_service_server {
     /// KeyService appends and reads by key. Any broker accepts its calls, and hides a failover for up to
     /// the call's timeout. The cluster must be at feature level 13.
     ///
-    /// A key's partition is chosen with murmur2, as by Kafka's Java client. Besides the common errors of
-    /// LogService, every call can fail with:
-    /// INVALID_REQUEST       the topic lacks the config that the call needs
+    /// A key's partition is chosen with the topic's key.hash, or else with murmur2, as by Kafka's Java client.
+    /// Besides the common errors of LogService, every call can fail with:
+    /// INVALID_REQUEST       the topic lacks the config that the call needs, or a read that names no
+    /// partition could be stale, because its key is misplaced
     /// OFFSET_NOT_AVAILABLE  the index is being rebuilt, or waits for an open transaction; retry
     #[derive(Debug)]
     pub struct KeyServiceServer<T> {
@@ -10398,7 +10517,7 @@ pub struct QueueSummary {
     /// The number of partitions.
     #[prost(uint32, tag = "4")]
     pub partitions: u32,
-    /// Whether the topic was created for the queue, and is deleted with it.
+    /// Whether the topic was created for the queue. Unless it has another reader, it is deleted with it.
     #[prost(bool, tag = "5")]
     pub owns_topic: bool,
     /// The settings.
@@ -11102,7 +11221,7 @@ pub mod queue_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "DescribeQueue"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other queue, it is
+        /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other reader, it is
         /// deleted too, with all its records.
         pub async fn delete_queue(
             &mut self,
@@ -11351,7 +11470,7 @@ pub mod queue_service_server {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not implement the method"))
         }
-        /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other queue, it is
+        /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other reader, it is
         /// deleted too, with all its records.
         async fn delete_queue(
             &self,
@@ -12444,12 +12563,14 @@ pub struct MirrorSettings {
     /// A regular expression for the whole names of the topics.
     #[prost(string, tag = "1")]
     pub topics: ::prost::alloc::string::String,
-    /// The same for the consumer groups. An empty one matches none.
+    /// The same for the consumer groups, whose offsets in those topics are copied. CreateMirror takes an
+    /// empty one for ".\*". A switch needs consent for each other group that has such offsets.
     #[prost(string, tag = "2")]
     pub groups: ::prost::alloc::string::String,
-    /// Whether to copy the schema registry.
-    #[prost(bool, tag = "3")]
-    pub schemas: bool,
+    /// Whether to copy the schema registry. The default is to copy it if the source's file names one. A
+    /// switch needs consent if the records may use schemas that are not copied.
+    #[prost(bool, optional, tag = "3")]
+    pub schemas: ::core::option::Option<bool>,
     /// Whether to copy ACLs.
     #[prost(bool, tag = "4")]
     pub acls: bool,
@@ -12771,9 +12892,10 @@ pub struct PromoteMirrorRequest {
     /// The items to accept. Without consent to all that need it, the call fails with POLICY_VIOLATION.
     #[prost(string, repeated, tag = "5")]
     pub accept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// For a failover: give the groups the offsets from when all copies were last complete.
-    #[prost(bool, tag = "6")]
-    pub rewind_groups: bool,
+    /// For a failover: whether the groups get the offsets from when all copies were last complete, which is
+    /// the default. With false, they keep their newest offsets, and skip any input whose output was lost.
+    #[prost(bool, optional, tag = "6")]
+    pub rewind_groups: ::core::option::Option<bool>,
     /// With `validate_only`: compare everything but the records with the source. A running mirror first
     /// copies what is due.
     #[prost(bool, tag = "7")]
@@ -16009,7 +16131,8 @@ pub mod security_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "SetPassword"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// DeleteUser deletes a user with its password, tokens, ACLs and quotas.
+        /// DeleteUser deletes a user with its password, tokens, ACLs and quotas. The caller becomes the user
+        /// of its working routes.
         pub async fn delete_user(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteUserRequest>,
@@ -16342,7 +16465,8 @@ pub mod security_service_server {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not implement the method"))
         }
-        /// DeleteUser deletes a user with its password, tokens, ACLs and quotas.
+        /// DeleteUser deletes a user with its password, tokens, ACLs and quotas. The caller becomes the user
+        /// of its working routes.
         async fn delete_user(
             &self,
             request: tonic::Request<super::DeleteUserRequest>,
@@ -17313,8 +17437,7 @@ pub struct ChangeRisk {
     /// An estimate of the records that are affected, if they could be counted.
     #[prost(uint64, optional, tag = "5")]
     pub records: ::core::option::Option<u64>,
-    /// Whether a tool must ask even in a script: the change reaches a topic that the request does not name,
-    /// removes waiting messages, or deletes a topic with records.
+    /// Whether a tool must ask even in a script, because the change puts stored records at risk.
     #[prost(bool, tag = "6")]
     pub needs_consent: bool,
 }
@@ -17738,7 +17861,7 @@ pub struct CheckRemoteRequest {
     /// Whether to download the objects and verify their checksums, instead of only their sizes.
     #[prost(bool, tag = "4")]
     pub read: bool,
-    /// Whether to rebuild a damaged manifest, and to upload damaged objects again from the leader's disk.
+    /// Whether to rebuild a damaged manifest, and to upload damaged objects again from any replica's disk.
     #[prost(bool, tag = "5")]
     pub repair: bool,
     /// Whether a repair may use listed objects that no checksum ties to the partition's log.
@@ -17828,9 +17951,10 @@ pub struct RestoreClusterRequest {
     /// Whether the topics with `expiring_bytes` come back read-only, which suspends their retention.
     #[prost(bool, tag = "7")]
     pub keep_expired: bool,
-    /// Whether the groups get the offsets that they had at `complete_time_ms`.
-    #[prost(bool, tag = "8")]
-    pub rewind_groups: bool,
+    /// Whether the groups get the offsets that they had at `complete_time_ms`, which is the default. With
+    /// false, they keep their newest offsets, and skip any input whose output was lost.
+    #[prost(bool, optional, tag = "8")]
+    pub rewind_groups: ::core::option::Option<bool>,
 }
 /// RestoreClusterResponse describes the backup. After the restore has started, it has only the id,
 /// the losses and the report.
@@ -18123,7 +18247,7 @@ pub mod remote_service_client {
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
-        /// call changes nothing, unless it adds `take_over` or `rewind_groups`.
+        /// call changes nothing, unless it adds `take_over` or rewinds groups that the first call did not.
         pub async fn restore_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::RestoreClusterRequest>,
@@ -18148,7 +18272,7 @@ pub mod remote_service_client {
                 .insert(GrpcMethod::new("tidelog.v1.RemoteService", "RestoreCluster"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// RestoreTopic starts to restore a deleted topic, under a new id.
+        /// RestoreTopic starts to restore a deleted topic with its committed offsets, under a new id.
         pub async fn restore_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::RestoreTopicRequest>,
@@ -18225,7 +18349,7 @@ pub mod remote_service_server {
             Err(tonic::Status::unimplemented("this server does not implement the method"))
         }
         /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
-        /// call changes nothing, unless it adds `take_over` or `rewind_groups`.
+        /// call changes nothing, unless it adds `take_over` or rewinds groups that the first call did not.
         async fn restore_cluster(
             &self,
             request: tonic::Request<super::RestoreClusterRequest>,
@@ -18236,7 +18360,7 @@ pub mod remote_service_server {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not implement the method"))
         }
-        /// RestoreTopic starts to restore a deleted topic, under a new id.
+        /// RestoreTopic starts to restore a deleted topic with its committed offsets, under a new id.
         async fn restore_topic(
             &self,
             request: tonic::Request<super::RestoreTopicRequest>,
@@ -19093,6 +19217,13 @@ pub struct RegisterSchemaRequest {
     /// Only checks the schema.
     #[prost(bool, tag = "3")]
     pub validate_only: bool,
+    /// Unless it is 0: the id that the schema has in the records of a backup. Compatibility is then not
+    /// checked, and an id that is new here needs AlterConfigs on the cluster. It needs feature level 27.
+    #[prost(uint32, tag = "4")]
+    pub id: u32,
+    /// With `id`: the version's number, or 0 for the next one.
+    #[prost(uint32, tag = "5")]
+    pub version: u32,
 }
 /// RegisterSchemaResponse names the version.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -19132,6 +19263,10 @@ pub struct GetSchemaResponse {
     /// The schemas that it refers to, directly or not. Each follows those that it needs.
     #[prost(message, repeated, tag = "4")]
     pub dependencies: ::prost::alloc::vec::Vec<SchemaDependency>,
+    /// The subject of the request. In a request by id, all subjects that have the schema and that the caller
+    /// may describe.
+    #[prost(string, repeated, tag = "5")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// SchemaDependency is the text of a reference.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,19 +1,20 @@
 //! The arguments of `tidelog topic export` and `tidelog topic import`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use tidelog_types::TopicName;
 
 use crate::commands::topic::key_hash::Partitioner;
-use crate::terminal::Codec;
+use crate::terminal::{Codec, parse_duration};
 
 /// Arguments of `topic export`.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Exports each partition up to the end offset it had when the export began. The file holds \
      the records with their offsets and timestamps, the topic's configs and partition count, its \
-     queues with their progress and bindings, and checksums. It appears under its final name only \
+     groups' offsets, its schemas, its queues with their progress and bindings, and checksums. It appears under its final name only \
      when complete. Restore it with `tidelog topic import`."
 )]
 pub(crate) struct ExportArgs {
@@ -25,8 +26,17 @@ pub(crate) struct ExportArgs {
     #[arg(long, value_name = "DIR|FILE")]
     pub(super) to: PathBuf,
     /// Include the committed offsets of consumer groups
-    #[arg(long)]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = ArgAction::Set)]
     pub(super) groups: bool,
+    /// Include the topic's subjects, and the schemas that its records use
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = ArgAction::Set)]
+    pub(super) schemas: bool,
+    /// Also export the topics that hold dead letters of the topics' queues, which needs a directory
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = ArgAction::Set)]
+    pub(super) dead_letters: bool,
+    /// Wait at most this long for open transactions, which hide the records after them
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "2m")]
+    pub(super) wait: Duration,
 }
 
 /// Arguments of `topic import`.
@@ -61,7 +71,7 @@ pub(crate) struct ImportArgs {
     /// Do not restore the topic's queues. --into implies this
     #[arg(long)]
     pub(super) no_queues: bool,
-    /// Import even if a schema id in the records means another schema in this cluster
+    /// Do not register or check the schemas, although the ids in the records may mean others in this cluster
     #[arg(long)]
     pub(super) ignore_schemas: bool,
 }

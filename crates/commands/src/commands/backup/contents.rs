@@ -7,6 +7,7 @@ use tidelog_types::TopicName;
 use super::format::{Commit, End, Head};
 use super::positions::Positions;
 use super::reader::{Damage, Item, Reader};
+use super::schemas::SchemaIds;
 use crate::terminal::record::Consumed;
 
 /// The extra bytes that the producer's buffer needs for each record and for each record header,
@@ -29,6 +30,8 @@ pub(super) struct Contents {
     pub(super) end: End,
     /// The size of the largest record in the backup, in bytes.
     pub(super) record_bytes_max: usize,
+    /// The schema ids that the values start with. The other ids of the backup are those of keys.
+    pub(super) value_ids: SchemaIds,
 }
 
 impl Contents {
@@ -40,6 +43,7 @@ impl Contents {
         let mut reader = Reader::open(input)?;
         let (mut commits, mut record_bytes_max) = (Vec::new(), 0);
         let mut positions = Positions::default();
+        let mut value_ids = SchemaIds::default();
         reader.head().queues.iter().for_each(|queue| queue.add_offsets_to(&mut positions));
         while let Some(item) = reader.next()? {
             match item {
@@ -49,13 +53,14 @@ impl Contents {
                 }
                 Item::Record(record) => {
                     positions.add_record(record.partition.0, record.offset.0);
+                    value_ids.add(record.content.value.as_deref());
                     record_bytes_max = record_bytes_max.max(bytes(&record));
                 }
             }
         }
         let end = reader.end().cloned().expect("the reader has reached the end marker");
         let (head, topic) = (reader.head().clone(), reader.topic().clone());
-        Ok(Self { head, topic, commits, positions, end, record_bytes_max })
+        Ok(Self { head, topic, commits, positions, end, record_bytes_max, value_ids })
     }
 }
 

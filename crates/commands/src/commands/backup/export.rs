@@ -1,5 +1,6 @@
 //! `tidelog topic export`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,16 +11,17 @@ use tidelog_client::{Client, ErrorCode, Isolation, Position, ReadError};
 use tidelog_types::{Offset, TopicName, TopicPartition};
 
 use super::args::ExportArgs;
-use super::format::{End, Head, PartitionEnd, VERSION};
+use super::dead_letters::{self, DeadLetterQueue};
+use super::format::{Commit, End, Head, PartitionEnd};
 use super::progress::Progress;
 use super::schemas::SchemaIds;
-use super::target::{Draft, files, is_stdio, write_error};
+use super::target::{Draft, files, is_directory, is_stdio, write_error};
 use super::writer::Writer;
-use super::{groups, queues, stored, supports_version_2};
+use super::{format_version, groups, queues, stored};
 use crate::commands::consume::consumed;
 use crate::connection::{connect, describe_latest, offsets};
 use crate::terminal::moment::now;
-use crate::terminal::{Column, Failure, Globals, Interrupt, Outcomes, Zone, warn};
+use crate::terminal::{Column, Failure, Globals, Interrupt, Outcomes, Waiting, Zone};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -54,14 +56,16 @@ pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode
     topics.sort();
     topics.dedup();
     let client = connect(globals).await?;
-    let files = files(&args.to, &topics)?;
+    let snapshots = take_snapshots(globals, &client, args, &topics).await?;
+    let files = files(&args.to, &Vec::from_iter(snapshots.keys().cloned()))?;
     let mut interrupt = Interrupt::listen()?;
     let mut outcomes = Outcomes::default();
     let mut all = Vec::new();
-    for (topic, file) in topics.iter().zip(files) {
-        let export = Export { globals, client: &client, topic, groups: args.groups, file: &file };
+    for ((topic, snapshot), file) in snapshots.into_iter().zip(files) {
+        let export = Export { client: &client, args, topic: &topic, file: &file };
+        let exported = async { export.run(&snapshot?, &mut interrupt).await }.await;
         let named = |failure: Failure| failure.at(|why| format!("export of {topic}: {why}"));
-        all.extend(outcomes.record(export.run(&mut interrupt).await.map_err(named)));
+        all.extend(outcomes.record(exported.map_err(named)));
         if interrupt.is_requested() {
             break;
         }
@@ -73,17 +77,90 @@ pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode
     outcomes.finish()
 }
 
+/// A topic's definition, and the progress of its groups and queues.
+struct Snapshot {
+    head: Head,
+    commits: Vec<Commit>,
+}
+
+/// Takes a snapshot of each of the `named` topics, and of each topic that holds their dead letters.
+///
+/// All snapshots precede the first end offset that the export reads. So the files have every record that a
+/// consumer had read, and every output and dead letter that it had written, when it made that progress.
+async fn take_snapshots(
+    globals: &Globals,
+    client: &Client,
+    args: &ExportArgs,
+    named: &[TopicName],
+) -> Result<BTreeMap<TopicName, Result<Snapshot, Failure>>, Failure> {
+    let version = format_version(client).await?;
+    let targets = match args.dead_letters && version >= 2 {
+        true => DeadLetterQueue::find(client, named).await?,
+        false => Vec::new(),
+    };
+    let mut snapshots = BTreeMap::new();
+    // Dead-letter queues go first, or a letter that is redriven in between would be finished in both files.
+    for topic in targets.iter().rev().map(|target| &target.topic).chain(named) {
+        if !snapshots.contains_key(topic) {
+            let snapshot = Snapshot::take(globals, client, args, topic, version).await;
+            snapshots.insert(topic.clone(), snapshot);
+        }
+    }
+    let mut needed = BTreeSet::from_iter(named);
+    for target in &targets {
+        let topic = &target.topic;
+        if needed.contains(topic) || !target.has_letters().await? {
+            continue;
+        } else if !is_directory(&args.to, named.len()) {
+            let message =
+                format!("topic {topic} holds dead letters, which need a file of their own");
+            return Err(Failure::new(message).next_step(format!(
+                "nothing was exported: pass --to DIR/, or {} to leave them out",
+                dead_letters::CONSENT
+            )));
+        }
+        needed.insert(topic);
+    }
+    snapshots.retain(|topic, _| needed.contains(topic));
+    Ok(snapshots)
+}
+
+impl Snapshot {
+    async fn take(
+        globals: &Globals,
+        client: &Client,
+        args: &ExportArgs,
+        topic: &TopicName,
+        version: u32,
+    ) -> Result<Self, Failure> {
+        let mut described = describe_latest(client, std::slice::from_ref(topic)).await?;
+        let info = described.pop().expect("there is one result per topic").1?;
+        let mut head = head(&info, &client.cluster_id(), version);
+        head.queues = queues::export(globals, client, &head).await?;
+        let commits = match args.groups {
+            true => groups::committed(client, topic).await.map_err(|failure| {
+                failure.next_step("pass --groups=false to leave out the committed offsets")
+            })?,
+            false => Vec::new(),
+        };
+        Ok(Self { head, commits })
+    }
+}
+
 /// The export of one topic.
 struct Export<'a> {
-    globals: &'a Globals,
     client: &'a Client,
+    args: &'a ExportArgs,
     topic: &'a TopicName,
-    groups: bool,
     file: &'a Path,
 }
 
 impl Export<'_> {
-    async fn run(&self, interrupt: &mut Interrupt) -> Result<Exported, Failure> {
+    async fn run(
+        &self,
+        snapshot: &Snapshot,
+        interrupt: &mut Interrupt,
+    ) -> Result<Exported, Failure> {
         let draft = if is_stdio(self.file) { None } else { Some(Draft::create(self.file)?) };
         let out: Box<dyn Write> = match &draft {
             Some(draft) => Box::new(draft.file()),
@@ -93,7 +170,8 @@ impl Export<'_> {
             Some(_) => "interrupted, no file was created",
             None => "interrupted, the output is incomplete",
         };
-        let written = interrupt.race(self.write(BufWriter::with_capacity(BUFFER_BYTES, out))).await;
+        let out = BufWriter::with_capacity(BUFFER_BYTES, out);
+        let written = interrupt.race(self.write(snapshot, out)).await;
         let (end, bytes) = written.ok_or_else(|| Failure::new(interrupted))??;
         if let Some(draft) = draft {
             draft.publish(&end)?;
@@ -104,29 +182,17 @@ impl Export<'_> {
     }
 
     /// Writes the whole backup, and returns its end marker and its size in bytes.
-    async fn write(&self, out: impl Write) -> Result<(End, u64), Failure> {
-        let mut described = describe_latest(self.client, std::slice::from_ref(self.topic)).await?;
-        let info = described.pop().expect("there is one result per topic").1?;
-        let name = |at: &tidelog_client::admin::PartitionDescription| TopicPartition {
-            topic: self.topic.clone(),
-            partition: at.partition,
-        };
-        let partitions: Vec<_> = info.partitions.iter().map(name).collect();
-        // Fetch the progress of queues and groups before the end offsets, so that none of it is
-        // beyond the last record in the backup.
-        let version = if supports_version_2(self.client).await? { VERSION } else { 1 };
-        let mut head = head(&info, &self.client.cluster_id(), version);
-        head.queues = queues::export(self.globals, self.client, &head).await?;
-        let commits = match self.groups {
-            true => groups::committed(self.client, self.topic).await?,
-            false => Vec::new(),
-        };
-        let starts = offsets::list(self.client, &partitions, OffsetAt::Earliest).await?;
+    async fn write(&self, snapshot: &Snapshot, out: impl Write) -> Result<(End, u64), Failure> {
+        let Snapshot { head, commits } = snapshot;
+        let partitions = stored::partitions(self.topic, head.partitions as usize);
         let mut ends = self.stable_ends(&partitions).await?;
+        let starts = offsets::list(self.client, &partitions, OffsetAt::Earliest).await?;
+        // Retention may have passed the end since.
+        ends.iter_mut().zip(&starts).for_each(|(end, start)| *end = (*start).max(*end));
         let write_error = write_error(self.file);
 
         let mut schema_ids = SchemaIds::default();
-        let mut writer = Writer::begin(out, &head).map_err(&write_error)?;
+        let mut writer = Writer::begin(out, head).map_err(&write_error)?;
         commits.iter().try_for_each(|commit| writer.commit(commit)).map_err(&write_error)?;
         let latest = offsets::look_up(self.client, &partitions, OffsetAt::Latest).await?;
         let total = latest
@@ -151,7 +217,8 @@ impl Export<'_> {
             while let Some(record) = reader.recv().await.map_err(explain_read_error)? {
                 counts[record.partition.0 as usize] += 1;
                 let record = consumed(record);
-                schema_ids.add(&record.content);
+                schema_ids.add(record.content.key.as_deref());
+                schema_ids.add(record.content.value.as_deref());
                 writer.record(&record).map_err(&write_error)?;
                 if progress.step() {
                     // Yield to the async runtime, so that Ctrl-C is noticed. The loop would
@@ -170,32 +237,42 @@ impl Export<'_> {
             }
             passes.iter().for_each(|pass| ends[pass.index] = pass.end);
         }
-        if version >= 2 {
-            writer.schemas = schema_ids.look_up(self.globals, self.client).await?;
+        if self.args.schemas && head.tidelog_backup >= 2 {
+            let saved = schema_ids.save(self.client, self.topic, head.tidelog_backup).await;
+            (writer.schemas, writer.subjects) = saved.map_err(|failure| {
+                failure
+                    .at(|why| format!("cannot read the records' schemas: {why}"))
+                    .next_step("pass --schemas=false to leave them out")
+            })?;
         }
         let (_, end, bytes) = writer.finish(&ends).map_err(&write_error)?;
         Ok((end, bytes))
     }
 
-    /// Returns where the export ends in each partition. Warns if an open transaction makes it end
-    /// before records that were written earlier.
+    /// Returns where the export ends in each partition, which is beyond every record that was acked before the
+    /// call. An open transaction hides the records after it, so this waits for its end.
     async fn stable_ends(&self, partitions: &[TopicPartition]) -> Result<Vec<Offset>, Failure> {
         let admin = self.client.admin().isolation(Isolation::ReadUncommitted);
         let latest = partitions.iter().map(|partition| (partition.clone(), OffsetAt::Latest));
-        let written = admin.list_offsets(latest).await;
-        let ends = offsets::list(self.client, partitions, OffsetAt::Latest).await?;
-        for ((partition, written), end) in written.into_iter().zip(&ends) {
-            let written = written?.offset;
-            if *end < written {
-                let text = format!(
-                    "the export of {partition} stops at an open transaction at offset {end}, and \
-                     leaves out all records up to offset {written}: export again after it has ended \
-                     (tidelog transaction list)"
-                );
-                warn(self.globals.color(), &text);
-            }
+        let mut written = Vec::new();
+        for (_, found) in admin.list_offsets(latest).await {
+            written.push(found?.offset);
         }
-        Ok(ends)
+        let mut waiting = Waiting::new(self.args.wait);
+        loop {
+            let ends = offsets::list(self.client, partitions, OffsetAt::Latest).await?;
+            let Some(index) = ends.iter().zip(&written).position(|(end, written)| end < written)
+            else {
+                return Ok(ends);
+            };
+            let (partition, offset) = (&partitions[index], ends[index]);
+            let reason = format!("{partition} has an open transaction at offset {offset}");
+            waiting.pause(reason).await.map_err(|failure| {
+                failure.next_step(format!(
+                    "raise --wait, or abort the one that `tidelog transaction list --partition {partition}` shows"
+                ))
+            })?;
+        }
     }
 
     /// Returns the additional reads that the export of a compacted topic needs.

@@ -14,8 +14,9 @@
 //! - The file holds a header, the committed offsets, the records and an end marker, in that order.
 //!   Every line ends with a line feed.
 //! - From version 2, the header can hold the topic's `queues`, and the end marker the `schemas` whose
-//!   ids its records start with. A cluster below the feature level `protection` is exported as
-//!   version 1, which its own release can read.
+//!   ids its records start with. From version 3, the end marker can also hold the topic's `subjects`,
+//!   and a schema its `references`. A cluster is exported in the version of its feature level, which its
+//!   own release can read.
 //! - Records use the format of `consume --json` and are in offset order within each partition.
 //!   Compaction leaves gaps between offsets. For a partition with gaps, the end marker also holds
 //!   the number of `records`.
@@ -39,7 +40,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::sums::Sum;
 
 /// The latest format version. Increase it for any change that an older reader would misinterpret.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 /// A block is the run of lines between two checksum lines. It ends when it reaches either of these
 /// limits.
 pub(super) const BLOCK_LINES_MAX: u64 = 1_000;
@@ -137,6 +138,42 @@ pub(crate) struct SavedSchema {
     pub(super) text: String,
     /// The name and the text of each schema that it refers to.
     pub(super) dependencies: Vec<(String, String)>,
+    /// The name, the subject and the version of each schema that it refers to directly.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) references: Vec<(String, String, u32)>,
+}
+
+/// The topic's subjects, `TOPIC-key` and `TOPIC-value`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SavedSubjects {
+    /// Their versions, and those that any schema of the backup refers to. Each follows its references.
+    pub(super) versions: Vec<SavedVersion>,
+    /// The effective settings of those that have a version.
+    pub(super) settings: BTreeMap<String, SavedSettings>,
+}
+
+/// A version of a subject that is not deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedVersion {
+    pub(super) subject: String,
+    pub(super) version: u32,
+    pub(super) schema: SavedSchema,
+}
+
+/// The settings of a subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedSettings {
+    pub(super) compatibility: String,
+    pub(super) mode: String,
+}
+
+impl SavedSubjects {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A group's committed offset for one partition of the exported topic.
@@ -168,6 +205,9 @@ pub(crate) struct End {
     /// The registered schemas whose ids the keys or values start with.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) schemas: Vec<SavedSchema>,
+    /// The topic's subjects.
+    #[serde(default, skip_serializing_if = "SavedSubjects::is_empty")]
+    pub(super) subjects: SavedSubjects,
 }
 
 /// The summary of one partition, as stored in the last line of a backup.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tidelog_client::{Client, Compression};
+use tidelog_client::{Client, Compression, ErrorCode};
 use tidelog_types::inventory;
 use tidelog_types::{PartitionId, TopicName};
 
@@ -18,9 +18,9 @@ use super::restore::Restore;
 use super::source::Source;
 use super::sums::Sums;
 use super::target::{failed, is_stdio};
-use super::{destination, queues, stored, supports_version_2};
+use super::{dead_letters, destination, format_version, queues, stored};
 use crate::connection::connect;
-use crate::terminal::{Failure, Globals, Interrupt, chain, note_differences, shell_word};
+use crate::terminal::{Failure, Globals, Interrupt, chain, note_differences, shell_word, warn};
 
 /// How long to wait for a new topic to elect its leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,15 +32,15 @@ const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// Creates a topic from a backup file, then verifies the topic against the file.
 ///
-/// The import first validates the file, the destination topic, the consumer groups, the queues and
-/// the schemas, and only then creates the topic. It commits the groups' offsets after writing the
+/// The import first validates the file, the destination topic, the consumer groups and the queues. It
+/// then registers the schemas, and only then creates the topic. It commits the groups' offsets after writing the
 /// records, so that no group starts consuming an incomplete topic.
 pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode, Failure> {
     let file = Source::open(&args.file)?;
     let contents = file.lines().map_err(Damage::from).and_then(Contents::check);
     let mut contents = contents.map_err(|damage| damaged(args, &damage))?;
     let client = connect(globals).await?;
-    if supports_version_2(&client).await? {
+    if format_version(&client).await? >= 2 {
         queues::protect_earlier_topic(&mut contents.head);
     }
     let topic = args.into.clone().unwrap_or_else(|| contents.topic.clone());
@@ -53,7 +53,7 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
     let held = destination::find(&import).await?;
     groups::check(&client, &topic, &groups, args.overwrite_groups).await?;
     import.check_queues().await?;
-    import.check_schemas().await?;
+    import.restore_schemas().await?;
 
     let mut interrupt = Interrupt::listen()?;
     match &held {
@@ -78,6 +78,7 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
         groups: groups.into_values().flatten().collect(),
         queues,
     };
+    import.name_missing_dead_letters().await;
     note_differences(globals.color(), inventory::Path::Import);
     globals.output().item("topic.import", &imported, |_| imported.page())?;
     Ok(ExitCode::SUCCESS)
@@ -154,6 +155,24 @@ impl Import<'_> {
         destination::prepare_for_queues(self).await?;
         let queues = self.restore_queues().await?;
         destination::complete(self).await.map(|()| queues)
+    }
+
+    /// Names the dead-letter queues that are still to be imported. Their letters are set aside until then.
+    async fn name_missing_dead_letters(&self) {
+        for saved in self.queues() {
+            for name in dead_letters::target_names(&saved.definition) {
+                let described = self.client.queue(&name).in_namespace(&saved.namespace);
+                if let Err(error) = described.describe().await
+                    && error.code() == Some(ErrorCode::ResourceNotFound)
+                {
+                    let text = format!(
+                        "queue {} lacks its dead-letter queue {name}: import that topic's backup, or create the queue if the export found it empty",
+                        saved.name
+                    );
+                    warn(self.globals.color(), &text);
+                }
+            }
+        }
     }
 
     /// Reads the topic back and compares its record counts and checksums with the file.

@@ -4,7 +4,8 @@
 //! - `export` copies a topic into a file, which `target` creates.
 //! - `import` verifies the file (`source`, `contents`), creates the topic (`destination`), produces
 //!   the records (`restore`) and commits the consumer groups' offsets (`groups`).
-//! - `queues` and `schemas` hold both directions for the topic's queues and its records' schema ids.
+//! - `queues` holds both directions for the topic's queues, and `dead_letters` finds the topics that belong
+//!   to them. `schemas` saves the schemas, and `subjects` registers them again.
 //! - `copy` is `tidelog topic copy`, which writes and verifies a topic the same way, from another topic.
 //! - `sums` computes per-partition checksums, both for a file and for a topic (`stored`).
 //!
@@ -14,6 +15,7 @@
 mod args;
 mod contents;
 mod copy;
+mod dead_letters;
 mod destination;
 mod export;
 mod format;
@@ -28,6 +30,7 @@ mod restore;
 mod schemas;
 mod source;
 mod stored;
+mod subjects;
 mod sums;
 mod target;
 mod writer;
@@ -47,9 +50,13 @@ use writer::Writer;
 
 use crate::terminal::Failure;
 
-/// Whether the cluster has the feature level that version 2 of the format needs.
-async fn supports_version_2(client: &Client) -> Result<bool, Failure> {
-    Ok(client.admin().cluster().await?.feature_level >= FeatureLevel::PROTECTION)
+/// The latest version of the format that the cluster's feature level allows.
+async fn format_version(client: &Client) -> Result<u32, Failure> {
+    Ok(match client.admin().cluster().await?.feature_level {
+        level if level >= FeatureLevel::SAFE_DEFAULTS => VERSION,
+        level if level >= FeatureLevel::PROTECTION => 2,
+        _ => 1,
+    })
 }
 
 /// Parses a backup and serializes it again. Tests use this to check that a round trip loses no
@@ -67,6 +74,7 @@ pub fn rewritten(input: &[u8]) -> Result<Vec<u8>, Damage> {
         }
     }
     writer.schemas = reader.end().map(|end| end.schemas.clone()).unwrap_or_default();
+    writer.subjects = reader.end().map(|end| end.subjects.clone()).unwrap_or_default();
     let ends = reader.end().into_iter().flat_map(|end| &end.partitions);
     let ends: Vec<Offset> = ends.map(|partition| Offset(partition.end)).collect();
     Ok(writer.finish(&ends)?.0)

@@ -1,16 +1,17 @@
-//! Records what the schema ids in a backup mean, and checks that they mean the same where it is
-//! imported. Consumers would otherwise decode the records with another schema.
+//! Saves what the schema ids in a backup mean, and the topic's subjects. `subjects` registers them again.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 use tidelog_client::schemas::{Registered, SchemaId};
 use tidelog_client::{Client, ErrorCode};
+use tidelog_types::TopicName;
 
-use super::format::SavedSchema;
-use super::import::Import;
-use crate::terminal::record::Content;
-use crate::terminal::{Failure, Globals, chain, warn};
+use super::format::{SavedSchema, SavedSettings, SavedSubjects, SavedVersion};
+use crate::terminal::Failure;
+
+/// What follows a topic's name in the names of its subjects.
+pub(super) const SUFFIXES: [&str; 2] = ["-key", "-value"];
 
 /// The most ids that an export looks up. Binary data that merely looks like an id can have many.
 const IDS_MAX: usize = 1_000;
@@ -20,111 +21,95 @@ const IDS_MAX: usize = 1_000;
 pub(super) struct SchemaIds(BTreeSet<SchemaId>);
 
 impl SchemaIds {
-    pub(super) fn add(&mut self, content: &Content) {
-        for bytes in content.key.iter().chain(&content.value) {
-            if let Some((id @ SchemaId(1..), _)) = SchemaId::split_prefix(bytes)
-                && self.0.insert(id)
-                && self.0.len() > IDS_MAX
-            {
-                self.0.pop_last();
-            }
+    pub(super) fn add(&mut self, bytes: Option<&[u8]>) {
+        if let Some((id @ SchemaId(1..), _)) = bytes.and_then(SchemaId::split_prefix)
+            && self.0.insert(id)
+            && self.0.len() > IDS_MAX
+        {
+            self.0.pop_last();
         }
     }
 
-    /// Leaves out the ids that the registry does not have, and warns if it cannot be read.
-    pub(super) async fn look_up(
+    pub(super) fn contains(&self, id: SchemaId) -> bool {
+        self.0.contains(&id)
+    }
+
+    /// Returns what a backup of this format `version` holds. Leaves out the ids that the registry lacks.
+    pub(super) async fn save(
         self,
-        globals: &Globals,
         client: &Client,
-    ) -> Result<Vec<SavedSchema>, Failure> {
-        let mut saved = Vec::new();
-        let mut refusal = None;
+        topic: &TopicName,
+        version: u32,
+    ) -> Result<(Vec<SavedSchema>, SavedSubjects), Failure> {
+        let mut schemas = Vec::new();
         for id in self.0 {
-            match look_up(client, id).await? {
-                Lookup::Found(schema) => saved.push(schema),
-                Lookup::Absent => {}
-                Lookup::Refused(reason) => refusal = Some(reason),
-            }
+            schemas.extend(look_up(client, id).await?.map(SavedSchema::of));
         }
-        if let Some(reason) = refusal {
-            warn(globals.color(), &format!("the backup may lack the records' schemas: {reason}"));
+        if version < 3 {
+            schemas.iter_mut().for_each(|schema| schema.references.clear());
+            return Ok((schemas, SavedSubjects::default()));
         }
-        Ok(saved)
+        let subjects = save_subjects(client, topic, &schemas).await?;
+        Ok((schemas, subjects))
     }
 }
 
-/// The registry's response to a schema id.
-enum Lookup {
-    Found(SavedSchema),
-    Absent,
-    /// The id may exist, but the registry does not say, for this reason.
-    Refused(String),
-}
-
-async fn look_up(client: &Client, id: SchemaId) -> Result<Lookup, Failure> {
-    match client.schemas().by_id(id).await {
-        Ok(Registered { schema, dependencies, .. }) => {
-            let format = schema.format.to_string();
-            Ok(Lookup::Found(SavedSchema { id: id.0, format, text: schema.text, dependencies }))
-        }
-        Err(error) if error.is_retriable() => Err(error.into()),
-        Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(Lookup::Absent),
-        Err(error) => Ok(Lookup::Refused(chain(&error))),
+/// Reads the subjects of `topic`, and the versions that they or the `used` schemas refer to.
+async fn save_subjects(
+    client: &Client,
+    topic: &TopicName,
+    used: &[SavedSchema],
+) -> Result<SavedSubjects, Failure> {
+    let registry = client.schemas();
+    let names = SUFFIXES.map(|suffix| format!("{topic}{suffix}"));
+    let mut saved = SavedSubjects::default();
+    let mut wanted = Vec::from_iter(used.iter().flat_map(SavedSchema::referenced));
+    for subject in registry.subjects().await?.iter().filter(|subject| names.contains(&subject.name))
+    {
+        let (level, mode) = registry.configure(Some(&subject.name), &[]).await?;
+        let settings = SavedSettings { compatibility: level.to_string(), mode: mode.to_string() };
+        saved.settings.insert(subject.name.clone(), settings);
+        wanted.extend(subject.versions.iter().map(|version| (subject.name.clone(), *version)));
     }
-}
-
-impl Import<'_> {
-    /// Compares the backup's schemas with the registry's. Only a topic that validates its records
-    /// is certain to have ids in them, so for other topics a difference is a warning.
-    pub(super) async fn check_schemas(&self) -> Result<(), Failure> {
-        let head = &self.contents.head;
-        let validates = (head.configs.iter())
-            .any(|(name, value)| name.ends_with(".schema.validation") && value != "none");
-        let warn = |text: String| warn(self.globals.color(), &text);
-        if validates && head.tidelog_backup == 1 {
-            warn("the file does not say what its schema ids mean: check the registry".to_owned());
+    let mut visited = BTreeSet::new();
+    while let Some((subject, version)) = wanted.pop() {
+        if !visited.insert((subject.clone(), version)) {
+            continue;
         }
-        let mut missing = Vec::new();
-        let mut different = Vec::new();
-        let mut refusal = None;
-        for saved in &self.contents.end.schemas {
-            match look_up(self.client, SchemaId(saved.id)).await? {
-                Lookup::Found(found) if found.is_equivalent(saved) => {}
-                Lookup::Found(_) => different.push(saved.id.to_string()),
-                Lookup::Absent => missing.push(saved.id.to_string()),
-                Lookup::Refused(reason) => refusal = Some(reason),
-            }
-        }
-        if !missing.is_empty() {
-            let ids = missing.join(", ");
-            warn(format!(
-                "the registry lacks schema ids that the records have ({ids}): import them"
-            ));
-        }
-        let (problem, remedy) = match refusal {
-            _ if !different.is_empty() => {
-                let ids = different.join(", ");
-                let problem = "schema ids in the records mean other schemas in this cluster";
-                (format!("{problem} ({ids})"), "restore the registry first")
-            }
-            Some(reason) => (
-                format!("cannot check the schema ids in the records: {reason}"),
-                "get access to the registry",
-            ),
-            None => return Ok(()),
+        let schema = match registry.version(&subject, Some(version)).await {
+            // Only a deleted schema can refer to a deleted version. Its import then needs consent.
+            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => continue,
+            found => SavedSchema::of(found?),
         };
-        if validates && !self.args.ignore_schemas {
-            let advice = format!("nothing was written: {remedy}, or pass --ignore-schemas");
-            return Err(Failure::new(problem).next_step(advice));
-        }
-        warn(problem);
-        Ok(())
+        wanted.extend(schema.referenced());
+        saved.versions.push(SavedVersion { subject, version, schema });
+    }
+    // A schema has all dependencies of its references, and those references too.
+    saved.versions.sort_by_key(|saved| (saved.schema.dependencies.len(), saved.version));
+    Ok(saved)
+}
+
+/// Returns `None` if the registry has no schema with this id.
+pub(super) async fn look_up(client: &Client, id: SchemaId) -> Result<Option<Registered>, Failure> {
+    match client.schemas().by_id(id).await {
+        Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(None),
+        found => Ok(Some(found?)),
     }
 }
 
 impl SavedSchema {
+    pub(super) fn of(Registered { id, schema, dependencies, .. }: Registered) -> Self {
+        let format = schema.format.to_string();
+        Self { id: id.0, format, text: schema.text, dependencies, references: schema.references }
+    }
+
+    /// The subject and the version of each reference.
+    fn referenced(&self) -> impl Iterator<Item = (String, u32)> {
+        self.references.iter().map(|(_, subject, version)| (subject.clone(), *version))
+    }
+
     /// Ignores the layout of JSON, and white space between the words of Protobuf.
-    fn is_equivalent(&self, other: &Self) -> bool {
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
         let json = |text: &str| serde_json::from_str::<Value>(text).ok();
         let is_same = |(own, other): (&String, &String)| match (json(own), json(other)) {
             (Some(own), Some(other)) => own == other,

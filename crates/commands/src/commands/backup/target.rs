@@ -22,6 +22,12 @@ pub(super) fn is_stdio(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
 
+/// Whether an export of this many `topics` writes a file for each into the directory `to`.
+pub(super) fn is_directory(to: &Path, topics: usize) -> bool {
+    let has_slash = to.as_os_str().as_encoded_bytes().ends_with(b"/");
+    !is_stdio(to) && (topics > 1 || has_slash || expand_home(to).is_dir())
+}
+
 /// Returns the output path for each topic.
 ///
 /// # Errors
@@ -35,8 +41,7 @@ pub(super) fn files(to: &Path, topics: &[TopicName]) -> Result<Vec<PathBuf>, Fai
         };
     }
     let to = &expand_home(to);
-    let directory =
-        to.is_dir() || topics.len() > 1 || to.as_os_str().as_encoded_bytes().ends_with(b"/");
+    let directory = is_directory(to, topics.len());
     if directory {
         fs::create_dir_all(to).map_err(|error| failed("create", to, &error))?;
     }

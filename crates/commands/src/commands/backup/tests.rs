@@ -170,7 +170,7 @@ fn invalid_headers_are_reported() {
         ("", "is truncated at line 1"),
         ("hello\n", "is not a topic backup: expected value"),
         ("{\"value\":\"x\"}\n", "missing field `tidelog_backup`"),
-        ("{\"tidelog_backup\":3,\"more\":1}\n", "has format version 3, but this release"),
+        ("{\"tidelog_backup\":4,\"more\":1}\n", "has format version 4, but this release"),
     ] {
         let damage = read(file.as_bytes()).unwrap_err().to_string();
         assert!(damage.contains(words), "{file:?}: {damage}");

@@ -7,7 +7,7 @@ use tidelog_types::{Offset, PartitionId};
 
 use super::format::{
     AFTER_CHECKSUM, BLOCK_BYTES_MAX, BLOCK_LINES_MAX, Commit, Crc, End, Head, PartitionEnd,
-    SavedSchema, open,
+    SavedSchema, SavedSubjects, open,
 };
 use super::sums::Sums;
 use crate::terminal::record::Consumed;
@@ -26,6 +26,8 @@ pub(crate) struct Writer<W> {
     commits: u64,
     /// The schemas for the end marker.
     pub(super) schemas: Vec<SavedSchema>,
+    /// The subjects for the end marker.
+    pub(super) subjects: SavedSubjects,
     /// The lines and bytes written since the last `block` line, which holds a checksum.
     block_lines: u64,
     block_bytes: u64,
@@ -46,6 +48,7 @@ impl<W: Write> Writer<W> {
             sums: Sums::default(),
             commits: 0,
             schemas: Vec::new(),
+            subjects: SavedSubjects::default(),
             block_lines: 0,
             block_bytes: 0,
         };
@@ -90,7 +93,9 @@ impl<W: Write> Writer<W> {
         let partitions = partitions.map(|(partition, end)| self.partition_end(partition, *end));
         let partitions = partitions.collect::<io::Result<_>>()?;
         let schemas = std::mem::take(&mut self.schemas);
-        let end = End { records: self.sums.records(), groups: self.commits, partitions, schemas };
+        let subjects = std::mem::take(&mut self.subjects);
+        let records = self.sums.records();
+        let end = End { records, groups: self.commits, partitions, schemas, subjects };
         self.checked("end", &end)?;
         self.out.flush()?;
         Ok((self.out, end, self.bytes))
