@@ -142,7 +142,7 @@ def test_new_settings_name_what_they_drop_and_keep_an_old_copy(east, west):
     east.run("topic delete again", "topic create again -p 1")
     east.produce("again", "x")
     done = west.query("mirror create east --topics '.*' --exclude pay --replace")
-    for note in ("had --groups", "pay no longer matches", "old copy of topic again"):
+    for note in ("had --users", "pay no longer matches", "old copy of topic again"):
         assert note in str(done["notes"])
     west.fail_over("--accept topic:again")
     assert "report of `mirror failover`" in west.run("mirror status east")

@@ -141,6 +141,9 @@ def test_schemas_keep_their_ids_and_a_clash_blocks_the_promotion(primary, site):
         assert "read-only" in site.cli.error("produce", other, stdin="refused\n")
         site.cli.run("topic", "mode", other, "--writable", "-y")
         site.cli.run("produce", other, stdin="accepted\n")
+        # The later mirrors of this source copy its schemas too.
+        here.delete_subject("local")
+        here.delete_subject("local", permanent=True)
 
 
 def test_compaction_and_retention_work_across_a_gap(primary, site):

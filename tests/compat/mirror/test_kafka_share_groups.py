@@ -139,12 +139,11 @@ def test_a_groups_configs_are_followed(kafka, site, topic, group):
     assert {name: copied[name].value for name in configs} == configs
 
 
-@pytest.mark.parametrize("flags", [[], ["--groups", "other"]], ids=["no groups", "other groups"])
-def test_a_group_that_is_not_selected_needs_consent(kafka, site, topic, group, flags):
+def test_a_group_that_is_not_selected_needs_consent(kafka, site, topic, group):
     uncopied = kafka.rdkafka.create_topic()
     kafka.rdkafka.produce(uncopied, numbered(1))
     kafka.work(unique("unrelated"), uncopied, 1)
-    mirror = start_mirror(kafka, site, topic, *flags)
+    mirror = start_mirror(kafka, site, topic, "--groups", "other")
     item = f"group:{group}"
     for action in ("promote", "failover"):
         assert item in last_error(mirror, action, "--all")

@@ -1,4 +1,4 @@
-"""Groups' offsets and configs at a second site, and `failover --rewind-groups`."""
+"""Groups' offsets and configs at a second site, and the rewind of a failover."""
 
 import pytest
 from confluent_kafka.admin import ConfigResource
@@ -77,17 +77,29 @@ def test_a_rewound_group_repeats_the_input_whose_output_is_missing(east, west, i
         east.kill()
         west.kill()
         west.recover()
-    west.fail_over("--rewind-groups")
+    west.fail_over()
     assert west.consume("output") == ["A", "B"]
     assert west.consume("input", "-g job") == ["c", "d", "e"]
 
 
-def test_a_failover_suggests_the_rewind_and_keeps_the_offsets(east, west):
+def test_a_failover_without_the_rewind_names_the_group_and_keeps_its_offsets(east, west):
     hold_output_back(east, west)
     east.kill()
-    west.run("mirror failover east --all --rewind-groups --dry-run")
-    assert "--rewind-groups" in west.stderr("mirror failover east --all")
+    west.run("mirror failover east --all --dry-run")
+    assert "job may skip input" in west.stderr("mirror failover east --all --rewind-groups=false")
     assert west.committed("job", "input") == 4
+
+
+def test_a_failover_fails_until_a_running_group_is_rewound(east, west):
+    hold_output_back(east, west)
+    east.kill()
+    consumer = west.rdkafka.consumer("job")
+    consumer.subscribe(["output"])
+    wait_until(lambda: consumer.poll(0.1) or consumer.assignment(), "the assignment")
+    assert "not rewound: job" in west.error("mirror failover east --all")
+    consumer.close()
+    west.run("mirror failover east --all")
+    assert west.committed("job", "input") == 2
 
 
 def test_a_group_is_rewound_to_the_log_start_if_the_copies_were_never_complete(east, west):
@@ -97,7 +109,7 @@ def test_a_group_is_rewound_to_the_log_start_if_the_copies_were_never_complete(e
     west.run("mirror create east --topics '.*' --groups job")
     west.catch_up("input")
     wait_until(lambda: west.committed("job", "input") == 4, "the offset")
-    west.fail_over("--rewind-groups")
+    west.fail_over()
     assert west.committed("job", "input") == 1
 
 
@@ -105,8 +117,8 @@ def test_complete_copies_rewind_no_group(east, west):
     process(east, "ABCD", 4)
     west.follow()
     preview = lambda: west.stderr("mirror failover east --all --dry-run")
-    wait_until(lambda: "--rewind-groups" not in preview(), "complete copies")
-    west.fail_over("--rewind-groups")
+    wait_until(lambda: "goes back" not in preview(), "complete copies")
+    west.fail_over()
     assert west.committed("job", "input") == 4
 
 
@@ -126,10 +138,10 @@ def test_a_stopped_group_still_reads_an_added_partition_from_its_start(east, wes
         east.kill()
         west.run(f"cluster restore --cluster {cluster} --take-over")
     elif path == "import":
-        backup = east.admin.run("topic export input --groups --to -").stdout
+        backup = east.admin.run("topic export input --to -").stdout
         west.run("topic import -", stdin=backup)
     else:
-        west.run("mirror create east --topics input --groups billing")
+        west.run("mirror create east --topics input")
         wait_until(lambda: west.names("topic") and len(west.consume("input")) == 6, "the records")
         west.sync()
         west.run(f"mirror {path} east --all")

@@ -5,7 +5,7 @@
 //! use tidelog_client::mirrors::NewMirror;
 //!
 //! let mirror = client.mirror("old");
-//! mirror.create(NewMirror::new("orders").groups(".*")).await?;
+//! mirror.create(NewMirror::new("orders")).await?;
 //! // Later, once the producers have stopped:
 //! while let Some(reason) = mirror.promote(&[]).await?.waiting_for {
 //!     eprintln!("waiting: {reason}");
@@ -73,13 +73,12 @@ pub struct NewMirror {
 }
 
 impl NewMirror {
-    /// Copies the topics whose whole names match this regular expression.
+    /// Copies the topics whose whole names match this regular expression, with all groups' offsets in them.
+    /// It also copies the schema registry, if the source's file names one.
     pub fn new(topics: impl Into<String>) -> Self {
-        Self {
-            settings: v1::MirrorSettings { topics: topics.into(), ..Default::default() },
-            replace: false,
-            recopy: false,
-        }
+        let settings =
+            v1::MirrorSettings { topics: topics.into(), groups: ".*".into(), ..Default::default() };
+        Self { settings, replace: false, recopy: false }
     }
 
     /// Leaves out the topics whose whole names match this regular expression.
@@ -95,15 +94,17 @@ impl NewMirror {
         self
     }
 
-    /// Copies the offsets of the consumer groups that match this regular expression.
+    /// Copies only the offsets of the groups that match this regular expression. A switch needs
+    /// [consent](Omission::consent) for the others.
     pub fn groups(mut self, pattern: impl Into<String>) -> Self {
         self.settings.groups = pattern.into();
         self
     }
 
-    /// Copies the schema registry.
+    /// Whether to copy the schema registry. A switch needs [consent](Omission::consent) if the records may use
+    /// schemas that are not copied.
     pub fn schemas(mut self, enabled: bool) -> Self {
-        self.settings.schemas = enabled;
+        self.settings.schemas = Some(enabled);
         self
     }
 
@@ -141,7 +142,7 @@ impl Client {
             name: name.into(),
             validate_only: false,
             accepted: Vec::new(),
-            rewinds_groups: false,
+            rewinds_groups: true,
         }
     }
 
@@ -185,8 +186,8 @@ impl Mirror {
         Self { accepted: items, ..self }
     }
 
-    /// Makes a failover give the groups the offsets from when all copies were last complete, so that they
-    /// repeat input whose output has not arrived.
+    /// Whether a failover gives the groups the offsets from when all copies were last complete, which is the
+    /// default. Otherwise they skip any input whose output has not arrived.
     #[must_use]
     pub fn rewind_groups(self, enabled: bool) -> Self {
         Self { rewinds_groups: enabled, ..self }
@@ -408,7 +409,7 @@ impl Mirror {
             failover_gap,
             validate_only: self.validate_only,
             accept: self.accepted.clone(),
-            rewind_groups: self.rewinds_groups && failover_gap.is_some(),
+            rewind_groups: failover_gap.map(|_| self.rewinds_groups),
             compare: false,
         };
         Promotion::from_proto(request!(

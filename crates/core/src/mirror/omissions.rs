@@ -12,8 +12,18 @@ use crate::request::at_most;
 use crate::{Core, Error, invalid};
 
 /// What can precede the colon in an item.
-const ITEM_TYPES: [&str; 8] =
-    ["topic", "exchange", "user", "acl", "subject", "group", "tombstones", "history"];
+const ITEM_TYPES: [&str; 10] = [
+    "topic",
+    "exchange",
+    "user",
+    "acl",
+    "subject",
+    "schemas",
+    "group",
+    "dead-letters",
+    "tombstones",
+    "history",
+];
 const ITEM_BYTES_MAX: usize = 1_024;
 const ACCEPTED_MAX: usize = 100_000;
 
@@ -130,7 +140,9 @@ pub(super) fn copied_kinds(settings: &MirrorSettings) -> Vec<String> {
 fn missing_flag(kind: Kind, settings: &MirrorSettings) -> Option<&'static str> {
     match kind {
         Kind::GroupOffsets if settings.groups.is_empty() => Some("--groups"),
-        Kind::Schemas | Kind::SchemaHistory if !settings.copies_schemas => Some("--schemas"),
+        Kind::Schemas | Kind::SchemaHistory if !settings.copies_schemas => {
+            Some("--schemas, which needs a [registry] in the source's file")
+        }
         Kind::Users | Kind::Tokens | Kind::Quotas if !settings.copies_users => Some("--users"),
         Kind::Acls if !settings.copies_acls => Some("--acls"),
         _ => None,

@@ -139,9 +139,9 @@ impl Scenario<'_> {
     async fn move_there_and_back(&self, topics: &[TopicName]) -> Option<Vec<Range<Offset>>> {
         let mut dice = Dice::new(self.stage.plan.seed, "mirror-operator");
         let pause = 1_000..(self.stage.plan.heal.as_millis() as u64 / 3).max(2_000);
-        let there = self.standby.mirror("primary").rewind_groups(true);
+        let there = self.standby.mirror("primary");
         let back = self.primary.mirror("standby");
-        let new = NewMirror::new([EVENTS, TOPIC, ACCOUNTS].join("|")).groups(".*");
+        let new = NewMirror::new([EVENTS, TOPIC, ACCOUNTS].join("|"));
         self.repeat(CALLS_END, async || Ok(there.create(new.clone()).await?)).await?;
 
         sleep(dice.ms(pause.clone())).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{ArgAction, Args, Subcommand};
 use tidelog_client::Client;
 use tidelog_client::mirrors::{Mirror, OFFSET_GAP_DEFAULT};
 use tidelog_types::TopicName;
@@ -65,12 +65,12 @@ pub(crate) struct CreateArgs {
     /// Leave out the topics whose whole name matches this regular expression
     #[arg(long, value_name = "REGEX")]
     pub(super) exclude: Option<String>,
-    /// Copy the committed offsets of the consumer groups that match
-    #[arg(long, value_name = "REGEX")]
-    pub(super) groups: Option<String>,
-    /// Copy the schema registry, with the same ids
-    #[arg(long)]
-    pub(super) schemas: bool,
+    /// Copy the offsets in those topics of the groups that match. A switch needs consent for the others
+    #[arg(long, value_name = "REGEX", default_value = ".*")]
+    pub(super) groups: String,
+    /// Copy the schema registry, with the same ids [default: true if the source's file has a registry]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(super) schemas: Option<bool>,
     /// Copy the ACLs
     #[arg(long)]
     pub(super) acls: bool,
@@ -152,8 +152,8 @@ pub(crate) struct PromoteArgs {
 pub(crate) struct FailoverArgs {
     #[command(flatten)]
     pub(super) promotion: PromoteArgs,
-    /// Give the groups the offsets from when all copies were complete, so that they repeat input whose output was lost
-    #[arg(long)]
+    /// Give the groups the offsets from when all copies were complete, so that they repeat input whose output was lost. With false, they skip that input
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = ArgAction::Set)]
     pub(super) rewind_groups: bool,
     /// Offsets to skip beyond the source's last known end, so that none names two different records
     #[arg(long, value_name = "N", default_value_t = OFFSET_GAP_DEFAULT)]

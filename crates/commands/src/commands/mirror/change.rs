@@ -15,9 +15,11 @@ pub(super) async fn create(
     args: CreateArgs,
 ) -> Result<(), Failure> {
     let Named { name, dry_run } = &args.mirror;
-    let new = NewMirror::new(args.topics)
-        .groups(args.groups.clone().unwrap_or_default())
-        .schemas(args.schemas)
+    let new = args
+        .schemas
+        .into_iter()
+        .fold(NewMirror::new(args.topics), NewMirror::schemas)
+        .groups(args.groups)
         .acls(args.acls)
         .users(args.users)
         .own_retention(args.own_retention)
@@ -46,15 +48,14 @@ pub(super) async fn create(
     }
     let list =
         |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    let if_copied = |is_copied, text: String, flag: &str| {
-        if is_copied { text } else { format!("not copied without {flag}") }
-    };
+    let acls =
+        if args.acls { preview.acls.to_string() } else { "not copied without --acls".to_owned() };
     let mut facts = vec![
         ("source cluster", preview.source_cluster_id.clone()),
         ("topics", list(&preview.topics)),
-        ("groups", if_copied(args.groups.is_some(), list(&preview.groups), "--groups")),
-        ("subjects", if_copied(args.schemas, preview.subjects.to_string(), "--schemas")),
-        ("ACLs", if_copied(args.acls, preview.acls.to_string(), "--acls")),
+        ("groups", list(&preview.groups)),
+        ("subjects", preview.subjects.to_string()),
+        ("ACLs", acls),
     ];
     facts.extend(args.acls.then(|| ("users to create", list(&preview.users_to_create))));
     let size = format!(

@@ -13,7 +13,7 @@ use super::args::{FailoverArgs, PromoteArgs, Selection};
 use super::status::{add_partitions, omissions_json, topics_json};
 use crate::commands::move_report;
 use crate::terminal::{
-    Failure, Globals, Page, Waiting, Zone, confirm, note_differences, plural, warn,
+    Exit, Failure, Globals, Page, Waiting, Zone, confirm, note_differences, plural, warn,
 };
 
 /// How often a waiting promotion is requested again. Dry runs are not enough, because the first
@@ -84,10 +84,10 @@ pub(super) async fn fail_over(
     if args.rewind_groups && client.admin().cluster().await?.feature_level < FeatureLevel::FAILOVERS
     {
         return Err(Failure::new(format!(
-            "--rewind-groups needs feature level {}",
+            "rewinding the groups needs feature level {}",
             FeatureLevel::FAILOVERS
         ))
-        .next_step("fail over without it, and rewind with `tidelog group seek`"));
+        .next_step("pass --rewind-groups=false, and rewind them with `tidelog group seek`"));
     }
     let mirror = named
         .open(client)
@@ -109,14 +109,21 @@ pub(super) async fn fail_over(
         match promotion.waiting_for.clone() {
             Some(reason) => waiting.pause(reason).await?,
             None => {
-                return report.finish(
-                    "mirror.failover",
-                    &promotion,
-                    format!("promoted {}", loss(&promotion)),
-                );
+                let verdict = format!("promoted {}", loss(&promotion));
+                report.finish("mirror.failover", &promotion, verdict)?;
+                return if args.rewind_groups { check_rewound(&promotion) } else { Ok(()) };
             }
         }
     }
+}
+
+/// Fails if a group would skip input. That must not keep the topics from becoming writable.
+fn check_rewound(promotion: &Promotion) -> Result<(), Failure> {
+    let ahead = promotion.report.as_ref().map(|report| report.groups_ahead.join(", "));
+    let Some(ahead) = ahead.filter(|names| !names.is_empty()) else { return Ok(()) };
+    Err(Failure::new(format!("the topics are promoted, but these groups are not rewound: {ahead}"))
+        .next_step("stop them and run the command again, or use `tidelog group seek` and --rewind-groups=false")
+        .exit(Exit::Partial))
 }
 
 fn loss(promotion: &Promotion) -> String {

@@ -17,7 +17,7 @@ use crate::cluster::rejected;
 use crate::config::AuthorizationMode;
 use crate::mirror::link::Link;
 use crate::mirror::omissions::Omission;
-use crate::mirror::source::{Layout, Registry, failed};
+use crate::mirror::source::{Layout, Registry, Source, failed};
 use crate::mirror::sync::selection::Selection;
 use crate::mirror::sync::{
     Pass, Run, Step, acls, failure, pattern, security, source_groups, subjects, topics,
@@ -37,13 +37,21 @@ pub(crate) async fn create(
     let wire = request.settings.clone().unwrap_or_default();
     let audit = (!request.validate_only)
         .then(|| Change::new("CreateMirror", "Mirror", name, format_args!("{wire:?}")));
+    let wants_schemas = wire.schemas;
     let mut settings = settings_from_proto(wire);
+    if settings.groups.is_empty() {
+        ".*".clone_into(&mut settings.groups);
+    }
     check_settings(session, &settings)?;
     if request.recopy || !settings.excluded_topics.is_empty() {
         let what = "excluding topics or copying promoted ones again";
         cluster.machine().require(FeatureLevel::REPORTS, what).map_err(rejected)?;
     }
     let create = async {
+        settings.copies_schemas = match wants_schemas {
+            Some(wanted) => wanted,
+            None => Source::load(&session.core, name, None).boxed().await?.has_registry(),
+        };
         let existing = cluster.machine().mirrors().all().get(name).cloned();
         if let Some(existing) = existing {
             settings.source_cluster.clone_from(&existing.settings.source_cluster);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
-use tidelog_state::metadata::{Machine, MirrorChange, MoveReport};
-use tidelog_types::{FeatureLevel, TopicId};
+use tidelog_state::metadata::{MirrorChange, MoveReport};
+use tidelog_types::FeatureLevel;
 use tracing::warn;
 
 use super::gap_crossing::move_groups;
@@ -32,14 +32,14 @@ pub(super) async fn fail_over(
     let name = &request.name;
     let machine = cluster.machine();
     let ids = select(&machine, name, &request.topics)?;
-    if request.rewind_groups {
-        machine.require(FeatureLevel::FAILOVERS, "rewinding groups").map_err(rejected)?;
+    if is_rewinding(request) {
+        let what = "a failover that rewinds groups, unless `rewind_groups` is false,";
+        machine.require(FeatureLevel::FAILOVERS, what).map_err(rejected)?;
     }
     let mirror = find(&machine, name)?;
     let topics = status::survey(core, cluster, "", &ids).await.topics;
     let mut warnings = Vec::from_iter(topics.iter().flat_map(report::losses));
     let mut report = report::of_topics(core, cluster, request, &topics);
-    warnings.extend(unrewound_queues(&machine, &ids, &topics));
     if request.validate_only {
         if !ids.is_empty() && ids.iter().all(|id| machine.mirrors().copying(*id).is_none()) {
             warnings.push("these topics are already promoted, and skip no further offsets".into());
@@ -69,7 +69,7 @@ pub(super) async fn fail_over(
     if waiting_for.is_empty() {
         match rewind_groups(core, cluster, request, &topics, &mut report).await {
             Ok(rewound) => warnings.extend(rewound),
-            Err(error) if request.rewind_groups => waiting_for = error.message,
+            Err(error) if is_rewinding(request) => waiting_for = error.message,
             Err(error) => warnings.push(error.message),
         }
     }
@@ -85,16 +85,11 @@ pub(super) async fn fail_over(
     Ok(PromoteMirrorResponse { waiting_for, topics, warnings, report, ..Default::default() })
 }
 
-/// A warning if a queue may have finished records whose output has not arrived.
-fn unrewound_queues(machine: &Machine, ids: &[TopicId], topics: &[MirrorTopic]) -> Option<String> {
-    let lagging = &topics.iter().find(|topic| topic.lag_records > 0)?.name;
-    let queue = &ids.iter().find_map(|id| machine.queues().on_topic(*id).next())?.name;
-    Some(format!(
-        "queues such as {queue} are not rewound, although their workers' output to topics such as {lagging} may be missing: repeat such work with `tidelog queue seek`"
-    ))
+fn is_rewinding(request: &PromoteMirrorRequest) -> bool {
+    request.rewind_groups.unwrap_or(true)
 }
 
-/// Rewinds the groups if the request asks for that, and returns a line for each that is ahead of the copies.
+/// Rewinds the groups unless the request declines that, and returns a line for each that is ahead of the copies.
 async fn rewind_groups(
     core: &Arc<Core>,
     cluster: &Cluster,
@@ -104,23 +99,23 @@ async fn rewind_groups(
 ) -> Result<Vec<String>, Error> {
     let safe = rewinds::recorded(&ledger::read(core, cluster, &request.name));
     let ahead =
-        rewinds::rewind(core, &safe, topics, request.validate_only || !request.rewind_groups).await;
+        rewinds::rewind(core, &safe, topics, request.validate_only || !is_rewinding(request)).await;
     let ahead = ahead.map_err(|error| Error {
         message: format!("cannot check which groups need a rewind: {}", error.message),
         ..error
     })?;
     for (id, obstacle) in &ahead {
-        let is_rewound = request.rewind_groups && obstacle.is_empty();
+        let is_rewound = is_rewinding(request) && obstacle.is_empty();
         let groups = if is_rewound { &mut report.groups_rewound } else { &mut report.groups_ahead };
         groups.insert(id.clone());
     }
-    let line = |(id, obstacle): (String, String)| match request.rewind_groups {
+    let line = |(id, obstacle): (String, String)| match is_rewinding(request) {
         _ if !obstacle.is_empty() => format!(
             "group {id} may skip input whose output has not arrived, and cannot be rewound: {obstacle}"
         ),
         true => format!("group {id} goes back to its offsets from when all copies were complete"),
         false => format!(
-            "group {id} may skip input whose output has not arrived: to repeat that input, run the failover with --rewind-groups before you start the group"
+            "group {id} may skip input whose output has not arrived: to repeat that input, run the failover without --rewind-groups=false before you start the group"
         ),
     };
     Ok(ahead.into_iter().map(line).collect())

@@ -200,7 +200,7 @@ fn settings_to_proto(settings: &MirrorSettings) -> v1::MirrorSettings {
     v1::MirrorSettings {
         topics: settings.topics.clone(),
         groups: settings.groups.clone(),
-        schemas: settings.copies_schemas,
+        schemas: Some(settings.copies_schemas),
         acls: settings.copies_acls,
         users: settings.copies_users,
         own_retention: settings.has_own_retention,
@@ -213,7 +213,7 @@ fn settings_from_proto(wire: v1::MirrorSettings) -> MirrorSettings {
     settings.topics = wire.topics;
     settings.excluded_topics = wire.excluded_topics;
     settings.groups = wire.groups;
-    settings.copies_schemas = wire.schemas;
+    settings.copies_schemas = wire.schemas.unwrap_or_default();
     settings.copies_acls = wire.acls;
     settings.copies_users = wire.users;
     settings.has_own_retention = wire.own_retention;

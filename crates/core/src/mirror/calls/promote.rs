@@ -46,7 +46,7 @@ pub(crate) async fn promote(
     let cluster = begin(session, &request.name).await?;
     let mut events = check_consent(session, &request.name, &request.accept)?;
     events.retain(|_| !request.validate_only);
-    if request.rewind_groups && request.failover_gap.is_none()
+    if request.rewind_groups == Some(true) && request.failover_gap.is_none()
         || request.compare && !request.validate_only
     {
         return Err(invalid(

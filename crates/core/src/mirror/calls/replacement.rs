@@ -15,7 +15,6 @@ pub(super) fn notes(
     let Some(mirror) = machine.mirrors().all().get(&link.name) else { return Ok(Vec::new()) };
     let (old, new) = (&mirror.settings, &link.settings);
     let flags = [
-        ("--groups", !old.groups.is_empty(), !new.groups.is_empty()),
         ("--schemas", old.copies_schemas, new.copies_schemas),
         ("--acls", old.copies_acls, new.copies_acls),
         ("--users", old.copies_users, new.copies_users),

@@ -23,6 +23,7 @@ mod share_groups;
 pub(super) mod source_groups;
 pub(super) mod subjects;
 pub(super) mod topics;
+mod uncopied_schemas;
 mod write_modes;
 
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,11 @@
 //! Copies the committed offsets of a source's consumer groups, and their deletions.
 
+use std::collections::BTreeSet;
+
 use futures_util::FutureExt;
-use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse};
+use tidelog_proto::v1::{
+    CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse, FetchOffsetsRequest,
+};
 use tidelog_state::metadata::Section;
 use tidelog_types::inventory::Kind;
 
@@ -20,9 +24,7 @@ pub(super) async fn copy(
     rewinds: &mut rewinds::Memory,
 ) -> Result<(), Error> {
     let link = run.link;
-    if link.settings.groups.is_empty()
-        || link.cluster.machine().mirrors().unpromoted(&link.name).is_empty()
-    {
+    if link.cluster.machine().mirrors().unpromoted(&link.name).is_empty() {
         return Ok(());
     }
     let mut groups = source_groups::read(run, brokers).boxed().await?;
@@ -37,7 +39,10 @@ pub(super) async fn copy(
     for (id, offsets) in &groups {
         match store(run, id, offsets, &logs).await {
             Ok(true) if offsets.is_empty() => deleted.push((id.clone(), None)),
-            Ok(_) => {}
+            Ok(true) => {}
+            Ok(false) => {
+                _ = run.about(Kind::GroupOffsets).check(ask_if_unplaced(run, id, offsets).await)
+            }
             Err(error) => run
                 .about(Kind::GroupOffsets)
                 .fail(format_args!("cannot store the offsets of group {id}: {}", error.message)),
@@ -66,6 +71,22 @@ async fn store(run: &Run<'_>, id: &str, source: &Offsets, logs: &Logs) -> Result
         is_equal &= send(run, id, &[], deleted).await?.skipped.is_empty();
     }
     Ok(is_equal)
+}
+
+/// Asks for consent if a group that keeps its own offsets has none in a partition that it reads at the source.
+async fn ask_if_unplaced(run: &Run<'_>, id: &str, source: &Offsets) -> Result<(), Error> {
+    let request = FetchOffsetsRequest { group_id: id.to_owned(), partitions: Vec::new() };
+    let own = run.link.core.own_session().fetch_offsets(request).await?.offsets;
+    let own = BTreeSet::from_iter(own.iter().map(|offset| (&offset.topic, offset.partition)));
+    for (topic, offsets) in source {
+        if offsets.keys().any(|partition| !own.contains(&(topic, *partition))) {
+            run.about(Kind::GroupOffsets).of_topic(topic).ask(
+                &format!("group:{id}"),
+                format_args!("group {id} lacks offsets in topic {topic}, so it could skip its backlog: stop its members here until they are copied"),
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Limits offsets to the end of the copy. A consumer beyond that end would reset its position.

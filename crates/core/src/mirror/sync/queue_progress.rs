@@ -1,7 +1,8 @@
 //! Copies which records each queue has finished.
 //!
-//! A record that was dead-lettered counts as finished only once its dead letter has arrived too. Otherwise a
-//! failover would lose it.
+//! A record counts as finished only once its effects have arrived too: its dead letter, or its worker's output
+//! in any topic. Otherwise a failover would lose them. A promotion waits only for the dead letters, because the
+//! output still arrives from the running source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -28,7 +29,7 @@ pub(super) type Memory = BTreeMap<(QueueId, u64), Progress>;
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     stored: Checkpoints,
-    /// The oldest progress that waits for its dead letters.
+    /// The oldest progress that waits for its effects.
     pending: Option<(Checkpoints, Horizon)>,
 }
 
@@ -57,9 +58,12 @@ pub(super) async fn copy(
     let is_among = |targets: &BTreeSet<_>, name: &str| {
         machine.topic_by_name(name).is_none_or(|topic| targets.contains(&topic.id))
     };
+    let awaits_output = run.pass != Pass::Final;
     let all_targets = changed.iter().flat_map(|(.., targets)| targets).copied().collect();
     let (horizon, logs) =
-        Horizon::read(run.link, &|name| is_among(&all_targets, name)).boxed().await?;
+        Horizon::read(run.link, &|name| awaits_output || is_among(&all_targets, name))
+            .boxed()
+            .await?;
     let mut steps = Vec::new();
     for (queue, progress, targets) in changed {
         let has_target = queue.definition.queue.settings.dead_letter != DeadLetterTarget::Discard;
@@ -68,7 +72,7 @@ pub(super) async fn copy(
                 .advance(
                     run,
                     queue,
-                    horizon.of(|name| has_target && is_among(&targets, name)),
+                    horizon.of(|name| awaits_output || has_target && is_among(&targets, name)),
                     &logs,
                 )
                 .boxed(),
@@ -86,7 +90,7 @@ impl Progress {
         };
         let scope = run.about(Kind::QueueProgress).of_topic(&queue.topic);
         let text = format!(
-            "the progress of queue {} waits for its dead letters in topic {lagging}",
+            "the progress of queue {} waits for its dead letters or its output in topic {lagging}",
             queue.definition.queue.name
         );
         if run.pass == Pass::Final {

@@ -14,6 +14,7 @@ use tidelog_types::FeatureLevel;
 use tidelog_types::inventory::Kind;
 
 use super::horizon::{self, Logs};
+use super::selection::TopicFilter;
 use super::{Run, exchanges, queue_progress, share_groups};
 use crate::Error;
 use crate::mirror::ledger;
@@ -79,7 +80,7 @@ pub(super) async fn copy(
     );
     let defined: Vec<_> = stream::iter(steps).buffered(CONCURRENCY).collect().await;
     let copies = BTreeMap::from_iter(defined.into_iter().flatten());
-    note_missing_targets(run, &source);
+    report_missing_targets(run, &source)?;
     mark_used_topics(run, &source).await;
     share_groups::configure(run, &source.share_groups).await?;
     exchanges::copy(run, &source, &copies).boxed().await?;
@@ -140,6 +141,9 @@ async fn read_queue(link: &Link, queue: &ExportedQueue) -> Result<Option<SourceQ
     }
     let mut definition = Definition::parse(name_of(queue.queue.clone()), topic.id, &json)?;
     definition.queue.is_guest = queue.is_guest;
+    if machine.feature_level() < FeatureLevel::SAFE_DEFAULTS {
+        definition.queue.source_defaults.clear();
+    }
     if machine.feature_level() < FeatureLevel::ROUTES {
         definition.queue.awaited_queues.clear();
     }
@@ -205,6 +209,7 @@ async fn define(run: &Run<'_>, source: &SourceQueue) -> Option<QueueId> {
         local.topic == wanted.topic
             && local.settings.ordered == wanted.settings.ordered
             && local.settings.has_same_lanes(&wanted.settings)
+            && local.source_defaults == wanted.source_defaults
             && (source.id == 0
                 || (local.is_guest, local.owns_topic) == (wanted.is_guest, wanted.owns_topic))
     };
@@ -250,23 +255,34 @@ async fn delete(link: &Link, queue: &Queue) -> Result<(), Error> {
     link.core.own_session().audited([audit], link.change(MirrorChange::DropQueue(queue.id))).await
 }
 
-fn note_missing_targets(run: &Run<'_>, source: &SourceQueues) {
+/// Asks for consent to the dead-letter queues that the patterns leave out, and notes the other missing ones.
+fn report_missing_targets(run: &Run<'_>, source: &SourceQueues) -> Result<(), Error> {
     let machine = run.link.cluster.machine();
+    let filter = TopicFilter::new(&run.link.settings)?;
+    let is_left_out = |name: &&String| {
+        let mode = machine.topic_by_name(name).and_then(|own| machine.mirrors().mode(own.id));
+        !filter.is_match(name) && mode.is_none_or(|mode| mode.mirror != run.link.name)
+    };
     for SourceQueue { topic, definition: Definition { queue, .. }, .. } in &source.queues {
+        let scope = run.about(Kind::Queues).of_topic(topic);
+        let name = &queue.name;
         let targets = queue
             .awaited_queues
             .iter()
             .map(String::as_str)
             .chain(named_queue(&queue.settings.dead_letter));
-        for target in targets
-            .map(|target| queue.name.sibling(target))
-            .filter(|target| machine.queues().named(target).is_none())
-        {
-            run.about(Kind::Queues)
-                .of_topic(topic)
-                .note(format_args!("queue {} lacks its dead-letter queue {target}", queue.name));
+        for target in targets.map(|target| name.sibling(target)) {
+            if let Some(letters) = source.elsewhere.get(&target).filter(is_left_out) {
+                scope.ask(
+                    &format!("dead-letters:{letters}"),
+                    format_args!("the dead letters of queue {name} are not copied: add topic {letters} to --topics"),
+                );
+            } else if machine.queues().named(&target).is_none() {
+                scope.note(format_args!("queue {name} lacks its dead-letter queue {target}"));
+            }
         }
     }
+    Ok(())
 }
 
 /// The first queue of an unused topic would get the records that the source's deleted queue has finished.

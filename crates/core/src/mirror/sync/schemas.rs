@@ -14,7 +14,7 @@ use tidelog_types::inventory::Kind;
 use tidelog_types::schema::SchemaId;
 
 use super::subjects::{self, Version, Versions};
-use super::{Pass, Run};
+use super::{Pass, Run, uncopied_schemas};
 use crate::Error;
 use crate::mirror::ledger;
 use crate::mirror::link::{Link, propose};
@@ -39,7 +39,7 @@ pub(super) async fn copy(run: &Run<'_>, verified: &mut Memory) -> Result<(), Err
     let link = run.link;
     let mut unversioned = Vec::new();
     if !link.settings.copies_schemas {
-        return Ok(());
+        return uncopied_schemas::ask(run).boxed().await;
     } else if link.is_native() {
         let exported = link.export(Default::default()).await?;
         reserve_ids(run, exported.last_schema_id).await?;

@@ -54,6 +54,7 @@ macro_rules! committed {
 }
 
 /// The offsets in copied topics of the consumer groups that match, and of those that were copied before.
+/// Asks for consent to any other group that has such offsets.
 pub(super) async fn read(
     run: &Run<'_>,
     layout: &Layout,
@@ -61,7 +62,7 @@ pub(super) async fn read(
     let scope = run.about(Kind::GroupOffsets);
     let pattern = pattern("groups", &run.link.settings.groups)?;
     let mut groups = list(run, Kind::GroupOffsets, layout).await;
-    groups.retain(|id, group| !group.is_share_group && pattern.is_match(id));
+    groups.retain(|_, group| !group.is_share_group);
     let known = run
         .ledger
         .section(Section::Groups)
@@ -75,7 +76,13 @@ pub(super) async fn read(
     }
     let mut all = BTreeMap::new();
     for (coordinator, ids) in by_coordinator {
-        all.extend(scope.check(fetch(run, coordinator, &ids).await).unwrap_or_default());
+        for (id, offsets) in scope.check(fetch(run, coordinator, &ids).await).unwrap_or_default() {
+            if pattern.is_match(&id) {
+                all.extend(scope.check(offsets).map(|offsets| (id, offsets)));
+            } else {
+                report_unmatched(run, &id, offsets);
+            }
+        }
     }
     for (id, offsets) in &all {
         if run.pass == Pass::Final && !offsets.is_empty() && groups[id].has_members {
@@ -85,6 +92,22 @@ pub(super) async fn read(
         }
     }
     Ok(all)
+}
+
+fn report_unmatched(run: &Run<'_>, id: &str, offsets: Result<Offsets, Error>) {
+    let scope = run.about(Kind::GroupOffsets);
+    match offsets {
+        Ok(offsets) => offsets.keys().for_each(|topic| {
+            scope.of_topic(topic).ask(
+                &format!("group:{id}"),
+                format_args!("the offsets of group {id} in topic {topic} are not copied, so it could skip its backlog: it does not match --groups"),
+            );
+        }),
+        Err(error) => scope.note(format_args!(
+            "group {id} is not copied, and may use the copied topics: {}",
+            error.message
+        )),
+    }
 }
 
 /// Lists all groups. Each broker lists those that it coordinates.
@@ -156,12 +179,12 @@ async fn find_coordinator(link: &Link, layout: &Layout, id: &str) -> Result<Stri
         .ok_or_else(|| failed(format!("group {id} has no coordinator at the source")))
 }
 
-/// Returns the offsets of those groups that the coordinator serves.
+/// Returns the offsets of each group, or why the coordinator does not serve it.
 async fn fetch(
     run: &Run<'_>,
     coordinator: &str,
     ids: &[String],
-) -> Result<BTreeMap<String, Offsets>, Error> {
+) -> Result<BTreeMap<String, Result<Offsets, Error>>, Error> {
     let link = run.link;
     let mut connection = link.source.connect(&link.core, coordinator).await?;
     let is_batched = connection.version(ApiKey::OffsetFetch)? >= BATCHED_VERSION;
@@ -185,9 +208,7 @@ async fn fetch(
                 }
                 None => of_copies(link, id, response.error_code, committed!(response.topics)),
             };
-            all.extend(
-                run.about(Kind::GroupOffsets).check(offsets).map(|offsets| (id.clone(), offsets)),
-            );
+            all.insert(id.clone(), offsets);
         }
     }
     link.source.release(connection);
