@@ -76,7 +76,7 @@ macro_rules! kinds {
 // The treatments are in the order of `Path`.
 kinds! {
     Records "records" "Committed records, with their timestamps and headers"
-        [Carried("as far as they were uploaded"), Carried("as far as they were uploaded"), Carried("up to an open transaction"), ALL, NONE,
+        [Carried("as far as they were uploaded"), Carried("as far as they were uploaded"), ALL, ALL, NONE,
          ALL, Carried("those that have arrived"), Carried("those that only this cluster has stay")];
     Offsets "offsets" "The offsets of records, and the log start"
         [Carried("a gap follows"), Carried("a gap follows"), Reset("they start at 0"), Reset("they start at 0"), NONE,
@@ -112,8 +112,8 @@ kinds! {
         [ALL, STAYS, NONE, STAYS, NONE,
          OWN, OWN, OWN];
     GroupOffsets "group-offsets" "Committed offsets, with their metadata"
-        [ALL, NONE, Carried("with `--groups`"), Treatment::Refused("while a group is behind, without `--force`; the others start at the end, without metadata"), NONE,
-         Carried("with `--groups`"), LATE, ALL];
+        [Carried("rewound to the complete time"), ALL, ALL, Treatment::Refused("while a group is behind, without `--force`; the others start at the end, without metadata"), NONE,
+         ALL, Carried("rewound to the complete time"), ALL];
     GroupMembers "group-members" "The members and epochs of groups, and the times of their commits"
         [NONE, NONE, NONE, NONE, NONE,
          NONE, NONE, NONE];
@@ -136,8 +136,8 @@ kinds! {
         [ALL, Reset("the topic's queues have no bindings"), Carried("those that lead to the topic's queues"), STAYS, ALL,
          Carried("those that match `--topics` or lead to a copied queue"), LATE, ALL];
     Schemas "schemas" "Schemas with their ids, and subjects with their settings"
-        [Carried("the next id skips 1,000"), STAYS, Reset("the import compares the ids"), Carried("the copy gets the subjects"), Carried("subjects that have a version, without ids and modes"),
-         Carried("with `--schemas`; the next id skips 100,000"), Carried("the next id skips 100,000"), Carried("this cluster's own keep their ids")];
+        [Carried("the next id skips 1,000"), STAYS, Carried("those of the topic and its records"), Carried("the copy gets the subjects"), Carried("subjects that have a version, without ids and modes"),
+         Carried("from the source's `[registry]`; the next id skips 100,000"), Carried("the next id skips 100,000"), Carried("this cluster's own keep their ids")];
     SchemaHistory "schema-history" "Deleted versions, version numbers, and whether a subject inherits a setting"
         [ALL, STAYS, NONE, Reset("versions count from 1"), NONE,
          Carried("permanently deleted versions stay as soft-deleted"), LATE, ALL];

@@ -65,7 +65,7 @@ def test_a_rewound_group_repeats_the_input_whose_output_was_lost(new_site, direc
             lost.rdkafka.commit(group, source, 60)
         wait_until(lambda: earliest - 1 <= lost.check()["complete_to_ms"] <= latest, "the time")
     with new_site(directory, size=1) as new:
-        assert "beginning: late" in new.cli.run("cluster", "restore", "-y", "--rewind-groups")
+        assert "beginning: late" in new.cli.run("cluster", "restore", "-y")
         assert [new.rdkafka.committed(group, source) for group in ("job", "late")] == [
             {0: 10},
             {0: 0},

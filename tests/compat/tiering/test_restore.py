@@ -107,9 +107,11 @@ def rehearsal(new_store, new_site):
         assert "comes back empty" in new.cli.run("cluster", "restore", "--dry-run")
         assert new.cli.query("topic", "list") == []
 
-        new.cli.succeeds("cluster", "restore", "-y", "--wait", "1ms")
+        # A rewind would leave no offset beyond the restored records.
+        restore = ["cluster", "restore", "-y", "--rewind-groups=false"]
+        new.cli.succeeds(*restore, "--wait", "1ms")
         new.restart(*new.ids)
-        new.cli.run("cluster", "restore", "-y")
+        new.cli.run(*restore)
         first = new.rdkafka.produce(topic, numbered(1))[0].offset()
         yield old, new, topic, first
 

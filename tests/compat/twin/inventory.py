@@ -17,8 +17,8 @@ MIRRORED = {"offsets", "partitions", "topic-configs", "write-modes", "group-offs
 
 CARRIED = {
     "cluster restore": KINDS - NEVER_CARRIED,
-    "topic restore": RECORDS | POSITIONS | TOPICS | CLUSTER,
-    "topic import": RECORDS | (TOPICS - {"write-modes"}) | QUEUES | {"group-offsets"},
+    "topic restore": RECORDS | POSITIONS | TOPICS | CLUSTER | {"group-offsets"},
+    "topic import": RECORDS | (TOPICS - {"write-modes"}) | QUEUES | {"group-offsets", "schemas"},
     "topic copy": RECORDS | CONFIGS | {"exchanges"} | (CLUSTER - {"acls", "schema-history"}),
     "cluster export": CONFIGS
     | {"partitions", "defaults", "queues", "exchanges", "schemas"}

@@ -15,7 +15,7 @@ from routes.brokers import ADMIN_TOKEN
 from . import records, reports, topics
 from .conflicts import CONTESTED
 
-SELECTION = "--topics 'h.*' --groups 'h.*' --schemas --users --acls"
+SELECTION = "--topics 'h.*' --users --acls"
 ALL = f"--all --wait {TIMEOUT_S / 2:.0f}s -y"
 
 
@@ -97,7 +97,7 @@ registry = {{ url = "http://{source.address("registry")}", {login} }}
                 if f"--accept 'topic:{name}'" not in refusal:
                     self._experiment.report("records", "left behind without consent", name)
         done = self.run("failover", f"{ALL} {self._consent()}")
-        self._check_report(done, synchronized_ms - reports.STALENESS_MS)
+        self._check_report(done, synchronized_ms - reports.STALENESS_MS, groups_ahead=[])
 
     def rejoin(self):
         """Returns the result for each topic by name, and the warnings."""

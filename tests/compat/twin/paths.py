@@ -56,7 +56,7 @@ class ClusterRestore(Path):
     def move(self, experiment):
         self.back_up(experiment)
         self.restore(experiment)
-        self.check_report(experiment, groups_ahead=[])
+        self.check_report(experiment, groups_ahead=[], groups_rewound=[])
 
     def check_report(self, experiment, **expected):
         stored = experiment.site.admin.query("remote status")["reports"]
@@ -95,8 +95,6 @@ class TopicRestore(Path):
     def adjust_twin(self, twin):
         super().adjust_twin(twin)
         _delete_tap(twin)
-        for group in groups.GROUPS:
-            groups.delete(twin, None, group)
 
     def _restore(self, experiment, tenant, role):
         topics.delete(tenant, role)
@@ -106,12 +104,13 @@ class TopicRestore(Path):
 class TopicImport(Path):
     command = "topic import"
     # Without producer ids, a seek cannot find the start of a transaction.
-    declared = frozenset({"records/transactions"})
+    # A backup has the settings only of subjects that have a version.
+    declared = frozenset({"records/transactions", "schemas/empty", "schemas/modes"})
 
     def move(self, experiment):
         folder = experiment.new_folder("export")
         names = " ".join(tenant.name(role) for tenant in experiment.moved for role in self.roles)
-        experiment.site.admin.run(f"topic export {names} --groups --to {folder}")
+        experiment.site.admin.run(f"topic export {names} --to {folder}")
         experiment.switch_to(experiment.new_site())
         experiment.site.set_defaults(DEFAULTS)
 

@@ -32,10 +32,7 @@ class Site(Broker):
         super().__init__(folder, binary, store.settings() + SETTINGS)
         self.store = store
         self.listeners["registry"] = self._allocate_addresses()
-        self._channel = grpc.insecure_channel(
-            self.address("client"),
-            [("grpc.enable_http_proxy", 0), ("grpc.max_reconnect_backoff_ms", 200)],
-        )
+        self._channel = self._connect()
         self._methods = dict(_methods(self._channel))
 
     def __exit__(self, *_):
@@ -82,8 +79,22 @@ class Site(Broker):
         listed = self.call("ListTopics").topics
         return [topic.name for topic in listed if not topic.name.startswith("__")]
 
+    def _connect(self):
+        options = {
+            "grpc.enable_http_proxy": 0,
+            "grpc.max_reconnect_backoff_ms": 200,
+            "grpc.use_local_subchannel_pool": 1,
+        }
+        return grpc.insecure_channel(self.address("client"), list(options.items()))
+
     def _call_once(self, method, token, fields):
-        send, request = self._methods[method]
+        if method != "FetchRecords":
+            return self._send(*self._methods[method], token, fields)
+        # A reader that stays connected changes the retention of a queue's topic, at a time of its own.
+        with self._connect() as channel:
+            return self._send(*dict(_methods(channel))[method], token, fields)
+
+    def _send(self, send, request, token, fields):
         metadata = [("authorization", f"Bearer {token}")]
         try:
             response = send(request(**fields), metadata=metadata, timeout=TIMEOUT_S)

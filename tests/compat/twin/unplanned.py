@@ -24,7 +24,7 @@ class UnplannedRestore(ClusterRestore):
         self.back_up(experiment)
         in_parallel(Tail.write, tails)
         self.restore(experiment)
-        self.check_report(experiment)
+        self.check_report(experiment, groups_ahead=[])
         in_parallel(lambda tail: tail.check(experiment), tails)
         in_parallel(Tail.replay, tails, experiment.twins)
 
@@ -85,7 +85,7 @@ class Tail:
         self._check_report(experiment, jobs, offsets[0].offset if offsets else 0)
 
     def _check_report(self, experiment, jobs, committed):
-        """No record before the complete time is missing, and a group beyond lost output is named."""
+        """No record before the complete time is missing, and no group is beyond lost output."""
         report = experiment.last_report
         arrived = {(role, value) for role in ROLES for value in records.values(self._read(role))}
         is_missing = [(role, value) not in arrived for role, value, _ in self._outputs]
@@ -96,12 +96,8 @@ class Tail:
         ]
         experiment.expect(self._tenant, "records", "lost before the complete time", [], unnamed)
         safe = max(offset for offset, outputs in self._progress if not any(is_missing[:outputs]))
-        group = self._tenant.name("late")
-        if (
-            any(safe <= job.offset < committed for job in jobs)
-            and group not in report["groups_ahead"]
-        ):
-            experiment.report("group-offsets", "ahead, but not in the report", group)
+        skipped = [job.offset for job in jobs if safe <= job.offset < committed]
+        experiment.expect(self._tenant, "group-offsets", "skipped without output", [], skipped)
 
     def replay(self, twin):
         for stored in self._read("log")[len(self._backed_up) :]:

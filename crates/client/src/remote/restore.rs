@@ -8,7 +8,7 @@ use crate::Error;
 use crate::mirrors::topic_name;
 
 /// The options for restoring a cluster.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterRestore {
     /// If set, it must be the brokers' `remote.rehearsal_url` or, without one, their `remote.url`.
@@ -17,7 +17,8 @@ pub struct ClusterRestore {
     pub cluster_id: Option<String>,
     /// Whether this cluster may delete the lost cluster's objects.
     pub take_over: bool,
-    /// Give the groups the offsets that they had at [`ClusterBackup::complete_to`]. A later call can add this.
+    /// Give the groups the offsets that they had at [`ClusterBackup::complete_to`], which is the default.
+    /// Otherwise they skip any input whose output was lost.
     pub rewind_groups: bool,
     /// How many offsets each partition skips. The default is 1,000,000,000.
     pub offset_gap: Option<u64>,
@@ -97,13 +98,28 @@ pub struct TopicBackup {
     pub report: Option<MoveReport>,
 }
 
+impl Default for ClusterRestore {
+    fn default() -> Self {
+        Self {
+            url: None,
+            cluster_id: None,
+            take_over: false,
+            rewind_groups: true,
+            offset_gap: None,
+            dry_run: false,
+            accept_loss: false,
+            keep_expired: false,
+        }
+    }
+}
+
 impl ClusterRestore {
     pub(super) fn to_proto(&self) -> v1::RestoreClusterRequest {
         v1::RestoreClusterRequest {
             url: self.url.clone().unwrap_or_default(),
             cluster_id: self.cluster_id.clone().unwrap_or_default(),
             take_over: self.take_over,
-            rewind_groups: self.rewind_groups,
+            rewind_groups: Some(self.rewind_groups),
             offset_gap: self.offset_gap,
             validate_only: self.dry_run,
             accept_loss: self.accept_loss,

@@ -43,10 +43,7 @@ fn lines(report: &MoveReport, zone: Zone) -> Vec<String> {
     lines.extend(report.losses.iter().map(|loss| format!("missing: {loss}")));
     let lists = [
         ("topics whose records are left behind", &report.topics_left_behind),
-        (
-            "groups that skip input whose output may be missing, unless you run the command with --rewind-groups before you start them",
-            &report.groups_ahead,
-        ),
+        ("groups that skip input whose output may be missing", &report.groups_ahead),
         ("groups that are rewound to the complete time", &report.groups_rewound),
     ];
     let filled = lists.iter().filter(|(_, names)| !names.is_empty());

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use serde_json::{Value, json};
 use tidelog_client::remote::{
     ClusterBackup, ClusterRestore, MoveReport, Remote, RemoteTopic, TopicBackup, TopicRestore,
@@ -30,8 +30,8 @@ pub(crate) struct ClusterArgs {
     /// Own the lost cluster's objects, so that retention deletes them; leave it out for a rehearsal
     #[arg(long)]
     take_over: bool,
-    /// Give the groups the offsets from when all topics were complete, so that they repeat input whose output was lost; also works after the restore
-    #[arg(long)]
+    /// Give the groups the offsets from when all topics were complete, so that they repeat input whose output was lost. With false, they skip that input
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = ArgAction::Set)]
     rewind_groups: bool,
     #[command(flatten)]
     options: Options,
@@ -159,8 +159,7 @@ pub(crate) async fn topic(globals: &Globals, args: TopicArgs) -> Result<ExitCode
         let reports = wait(&remote, std::slice::from_ref(&backup.name), args.options.wait).await?;
         let stored = reports.into_iter().rfind(|report| report.source == backup.name.as_str());
         backup.report = stored.or(backup.report);
-        verdict =
-            format!("restored topic {}, without its queues and committed offsets", backup.name);
+        verdict = format!("restored topic {}, without its queues", backup.name);
     }
     let item = json!({
         "dry_run": restore.dry_run, "topic": topic_json(&backup), "notes": backup.notes,

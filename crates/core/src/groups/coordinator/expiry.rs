@@ -211,14 +211,18 @@ fn expire_commands(
     commands
 }
 
-/// The command that deletes the group's offsets in deleted topics, if it has any.
+/// The command that deletes the group's offsets in deleted topics, once those cannot be restored.
 fn delete_stale_offsets(machine: &Machine, name: &GroupName, group: &Group) -> Option<Command> {
     // `machine` was read after the group's state (see `check_groups`), and topic ids are never
     // reused. So a topic that the group refers to but `machine` lacks must have been deleted.
     let deleted =
         |id: &TopicId| machine.topic(*id).is_none_or(|topic| topic.state == TopicState::Deleting);
     let gone = group.offsets().map(|(at, _)| *at).filter(|(topic, _)| deleted(topic));
-    let partitions: BTreeSet<_> = gone.collect();
+    let mut partitions: BTreeSet<_> = gone.collect();
+    if !partitions.is_empty() {
+        let restorable = BTreeSet::from_iter(machine.tiering().restorable());
+        partitions.retain(|(topic, _)| !restorable.contains(topic));
+    }
     (!partitions.is_empty()).then(|| Command::DeleteOffsets { group: name.clone(), partitions })
 }
 

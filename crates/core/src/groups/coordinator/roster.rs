@@ -66,7 +66,8 @@ impl Roster {
         self.metadata.as_ref().is_some_and(|known| Arc::ptr_eq(known, machine))
     }
 
-    /// Marks the groups as unresolved whose topics were created, deleted or given more partitions.
+    /// Marks the groups as unresolved whose topics were created, deleted or given more partitions, or can
+    /// no longer be restored.
     pub(super) fn follow(
         &mut self,
         machine: &Arc<Machine>,
@@ -74,6 +75,12 @@ impl Roster {
     ) {
         // Before the first call, no group has been resolved.
         let Some(before) = self.metadata.replace(Arc::clone(machine)) else { return };
+        if !Arc::ptr_eq(before.tiering(), machine.tiering()) {
+            let restorable = BTreeSet::from_iter(machine.tiering().restorable());
+            for id in before.tiering().restorable().filter(|id| !restorable.contains(id)) {
+                self.unresolved.extend(self.groups_of.get(&id).into_iter().flatten().cloned());
+            }
+        }
         let mut names = Vec::new();
         for id in machine.changed_topics(&before) {
             let (old, new) = (before.topic(id), machine.topic(id));

@@ -35,6 +35,7 @@ pub(crate) async fn restore_cluster(
     let cx = &begin(session).await?;
     let gap = offset_gap(request.offset_gap)?;
     let lost = choose_cluster(cx, &request).await?;
+    let rewinds = request.rewind_groups.unwrap_or(true);
     let audit = |action| {
         [Change::cluster(action, format_args!("from={lost} accept_loss={}", request.accept_loss))]
     };
@@ -54,8 +55,7 @@ pub(crate) async fn restore_cluster(
         machine.require(preview.metadata.feature_level(), "the backup").map_err(rejected)?;
         let mut plan = plan(&preview.topics, request.keep_expired, request.accept_loss);
         plan.coordinators = preview.coordinators.len() as u32;
-        plan.rewind_to =
-            request.rewind_groups.then(|| preview.complete_to().unwrap_or(preview.last_upload));
+        plan.rewind_to = rewinds.then(|| preview.complete_to().unwrap_or(preview.last_upload));
         plan.fingerprint = Some(preview.fingerprint());
         let response = describe(cx, lost, &preview, &mut plan).await.map_err(store_failed)?;
         if !request.validate_only {
@@ -71,7 +71,7 @@ pub(crate) async fn restore_cluster(
         refuse_losses(&response.losses, request.accept_loss)?;
         session.audited(audit("TakeOverCluster"), take_over(cx, lost)).await?;
     }
-    let rewinds = request.rewind_groups && machine.tiering().plan().rewind_to.is_none();
+    let rewinds = rewinds && machine.tiering().plan().rewind_to.is_none();
     if let Some(stored) = report::stored(&machine, lost).filter(|_| rewinds) {
         let rewind = report::rewind(cx, lost, stored, request.validate_only).boxed();
         let changes = audit("RewindGroups").into_iter().filter(|_| !request.validate_only);

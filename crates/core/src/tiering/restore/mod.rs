@@ -3,13 +3,14 @@
 //! 1. The call makes a [`preview`], and commits the definitions with the ends that it has found. The topics
 //!    refuse all clients.
 //! 2. Each partition's leader adopts its archive, at least up to that end, see `leader::adoption`.
-//! 3. For a cluster, the controller stores the committed [`offsets`].
+//! 3. The controller stores the committed [`offsets`] of a cluster, or the [`deleted_offsets`] of a topic.
 //! 4. The controller opens the topics.
 //!
 //! The first two steps fill the [`report`].
 
 pub(super) mod archived;
 pub(super) mod backup;
+mod deleted_offsets;
 pub(super) mod notes;
 pub(crate) mod offsets;
 pub(super) mod preview;
@@ -59,7 +60,7 @@ async fn step(cx: &Context) -> Result<(), StoreError> {
         Some(lost) if topics.len() == tables.restoring().len() => {
             offsets::restore(cx, lost, &survey).await?
         }
-        None if !topics.is_empty() => {}
+        None if !topics.is_empty() => deleted_offsets::restore(cx, &topics, &survey).await?,
         _ => return Ok(()),
     }
     let count = topics.len();

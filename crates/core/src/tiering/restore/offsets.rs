@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1::{RestoreOffsetsRequest, RestoreOffsetsResponse};
 use tidelog_state::group::{Command, Group, Machine, OffsetChange};
-use tidelog_state::metadata::{ClusterId, MirrorTables};
+use tidelog_state::metadata::{self, ClusterId};
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
 use tokio::time::Instant;
 
@@ -69,27 +70,38 @@ pub(super) async fn restore(
     let machine = cx.cluster.machine();
     let plan = machine.tiering().plan();
     let coordinators = backup::coordinators(cx, lost, None).await?;
-    missing_offsets(coordinators.len(), plan.coordinators as usize)
-        .map(failed)
-        .map_or(Ok(()), Err)?;
+    missing(coordinators.len(), plan.coordinators as usize)?;
     let rewind = Rewind::read(cx, lost, plan.rewind_to).await?;
     for coordinator in coordinators {
         create_coordinators(&cx.core, &cx.cluster, Instant::now() + TIMEOUT)
             .await
             .map_err(call_failed)?;
-        let mut steps = Vec::new();
-        for (name, group) in coordinator.groups() {
-            let offsets = limited(name, group, survey, &rewind, machine.mirrors());
-            for offsets in offsets.chunks(OFFSETS_PER_COMMAND) {
-                steps.push(send(
-                    &cx.cluster,
-                    Command::Restore { group: name.clone(), offsets: offsets.to_vec() },
-                ));
-            }
-        }
-        concurrently(steps.into_iter()).await?;
+        let offsets = coordinator
+            .groups()
+            .map(|(name, group)| (name.clone(), limited(name, group, survey, &rewind, &machine)));
+        send_all(cx, offsets.collect()).await?;
     }
     Ok(())
+}
+
+/// Fails if the store has the snapshots of too few coordinators.
+pub(super) fn missing(found: usize, expected: usize) -> Result<(), StoreError> {
+    missing_offsets(found, expected).map(failed).map_or(Ok(()), Err)
+}
+
+/// Stores those offsets of each group that its coordinator lacks.
+pub(super) async fn send_all(
+    cx: &Context,
+    groups: Vec<(GroupName, Vec<OffsetChange>)>,
+) -> Result<(), StoreError> {
+    let mut steps = Vec::new();
+    for (name, offsets) in groups {
+        for offsets in offsets.chunks(OFFSETS_PER_COMMAND) {
+            let command = Command::Restore { group: name.clone(), offsets: offsets.to_vec() };
+            steps.push(send(&cx.cluster, command));
+        }
+    }
+    concurrently(steps.into_iter()).await.map(drop)
 }
 
 /// Commits restored offsets in a coordinator that this broker leads.
@@ -101,8 +113,9 @@ pub(crate) async fn store(
         .ok()
         .filter(|command| matches!(command, Command::Restore { .. }));
     let command = command.ok_or_else(|| invalid("malformed offsets"))?;
-    if !cluster.machine().tiering().is_restoring_cluster() {
-        return Err(Error::new(ErrorCode::ConditionFailed, "the cluster is not being restored"));
+    let tables = Arc::clone(cluster.machine().tiering());
+    if !tables.is_restoring_cluster() && tables.restoring().is_empty() {
+        return Err(Error::new(ErrorCode::ConditionFailed, "nothing is being restored"));
     }
     let elsewhere = || not_coordinator(cluster, command.group());
     let replica = cluster
@@ -117,29 +130,31 @@ pub(crate) async fn store(
     }
 }
 
-/// The offsets in restored partitions. Those beyond the restored records move past the gap. All lose their
-/// leader epochs, which belong to the other cluster.
+/// The offsets in restored partitions, and in deleted topics that can still be restored. All lose their leader
+/// epochs, which belong to the other cluster.
 fn limited(
     name: &GroupName,
     group: &Group,
     survey: &Survey,
     rewind: &Rewind,
-    mirrors: &MirrorTables,
+    machine: &metadata::Machine,
 ) -> Vec<OffsetChange> {
     let earlier = rewind.offsets(name);
     let offsets = group.offsets().filter_map(|(&(topic, partition), committed)| {
-        let report = survey.leader(RaftGroupId::new(topic, partition))?;
-        let [restored, log] = [report.remote?, report.local?].map(Range::<Offset>::from);
+        let (restored, end) = match machine.tiering().deleted().contains_key(&topic) {
+            true => (Offset::ZERO..committed.offset, committed.offset),
+            false => bounds(survey, RaftGroupId::new(topic, partition))?,
+        };
         let rewound = earlier.as_ref().map(|earlier| earlier.get(&(topic, partition)).copied());
         let offset = rewind_to(committed.offset, rewound, restored.start);
         assert!(offset <= committed.offset, "a rewind skips no record");
         // A mirror must not lower what a client has committed on the copy.
-        let is_own = mirrors.copying(topic).is_some() && committed.leader_epoch != COPIED;
+        let is_own = machine.mirrors().copying(topic).is_some() && committed.leader_epoch != COPIED;
         Some(OffsetChange {
             topic,
             name: group.topic_name(topic)?.clone(),
             partition,
-            offset: if offset < restored.end { offset } else { log.end },
+            offset: within(offset, &restored, end),
             leader_epoch: COPIED.filter(|_| !is_own),
             metadata: if offset == committed.offset {
                 committed.metadata.clone()
@@ -149,6 +164,18 @@ fn limited(
         })
     });
     offsets.collect()
+}
+
+/// The offsets of a partition's restored records, and the end of the gap after them.
+pub(super) fn bounds(survey: &Survey, partition: RaftGroupId) -> Option<(Range<Offset>, Offset)> {
+    let report = survey.leader(partition)?;
+    let [restored, log] = [report.remote?, report.local?].map(Range::<Offset>::from);
+    Some((restored, log.end))
+}
+
+/// Moves an offset beyond the `restored` records to the `end` of the gap.
+pub(super) fn within(offset: Offset, restored: &Range<Offset>, end: Offset) -> Offset {
+    if offset < restored.end { offset } else { end }
 }
 
 /// Lowers an offset to its value at the time of a rewind. `earlier` is `None` without a rewind, and

@@ -36,9 +36,9 @@ async fn difference(
     let must_be_current =
         !is_owner && (request.take_over || !is_restoring && plan.fingerprint.is_some());
     let must_not_expire = request.keep_expired && plan.read_only.is_empty();
-    if request.rewind_groups && plan.rewind_to.is_none() && report::stored(&machine, lost).is_none()
-    {
-        return Some("did not rewind the groups".to_owned());
+    let must_rewind = request.rewind_groups.unwrap_or(true) && plan.rewind_to.is_none();
+    if must_rewind && report::stored(&machine, lost).is_none() {
+        return Some("did not rewind the groups, which --rewind-groups=false accepts".to_owned());
     } else if !must_be_current && !must_not_expire {
         return None;
     }

@@ -87,7 +87,7 @@ pub(in crate::tiering) async fn rewind(
 ) -> Result<MoveReport, Error> {
     let machine = cx.cluster.machine();
     if machine.tiering().is_restoring_cluster() {
-        let message = "the restore is still running: add --rewind-groups once it has finished";
+        let message = "the running restore does not rewind the groups: pass --rewind-groups=false to wait for it, and then run this command again";
         return Err(Error::new(ErrorCode::ConditionFailed, message));
     }
     let safe = safe_offsets(cx, lost, &report).await;
@@ -113,7 +113,7 @@ pub(in crate::tiering) async fn rewind(
         return Ok(move_reports::merged(&machine, report));
     }
     let report = move_reports::store(&cx.cluster, report).await?;
-    let text = "stop these groups, and run the command again or use `tidelog group seek`";
+    let text = "stop these groups and run the command again, or use `tidelog group seek` and --rewind-groups=false";
     match super::notes::listing(text, obstacles.into_iter()) {
         Some(list) => {
             Err(Error::new(ErrorCode::ConditionFailed, format!("cannot rewind all groups: {list}")))

@@ -34,6 +34,19 @@ impl DeletedTopic {
     }
 }
 
+impl TieringTables {
+    /// The deleted topics whose committed offsets must stay, because a restore can still bring them back.
+    pub fn restorable(&self) -> impl Iterator<Item = TopicId> {
+        let deleted = self.deleted.iter().filter(|(_, topic)| !topic.is_expired);
+        // A topic that was deleted during its restore may not have got the offsets of its origin.
+        let deleted = deleted.flat_map(|(id, topic)| {
+            topic.origins.first().map(|origin| origin.topic).into_iter().chain([*id])
+        });
+        let restoring = self.restoring.iter().filter_map(|id| self.ancestors(*id).first());
+        deleted.chain(restoring.map(|origin| origin.topic))
+    }
+}
+
 impl Machine {
     /// Whether a restore would bring back the same from both snapshots.
     #[must_use]
