@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use tidelog_proto::v1;
+use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
 
@@ -27,6 +28,8 @@ pub(crate) struct TopicMetadata {
     pub(crate) batch_bytes_max: Option<usize>,
     /// The topic's `key.partition.delimiter`, which may be empty.
     pub(crate) key_delimiter: String,
+    /// The topic's `key.hash`, or else the default hash.
+    pub(crate) key_hash: KeyHash,
     create_time_ms: i64,
     /// Set when a broker did not recognize this topic's id, so the topic may have been re-created.
     /// If a broker then describes a topic with the same name and a different id, that topic
@@ -111,11 +114,13 @@ impl Metadata {
         let config = |name| described.configs.iter().find(|it| it.name == name).map(|it| &it.value);
         let batch_bytes_max = config("max.message.bytes").and_then(|value| value.parse().ok());
         let key_delimiter = config("key.partition.delimiter").cloned().unwrap_or_default();
+        let key_hash = config(KEY_HASH_CONFIG).and_then(|name| KeyHash::from_name(name));
         let entry = TopicMetadata {
             id: described.id,
             partitions: described.partitions.len() as u32,
             batch_bytes_max,
             key_delimiter,
+            key_hash: key_hash.unwrap_or_default(),
             create_time_ms: described.create_time_ms,
             is_suspect: false,
             leaders: Vec::new(),
@@ -129,6 +134,7 @@ impl Metadata {
         } else {
             kept.partitions = kept.partitions.max(entry.partitions);
             kept.batch_bytes_max = entry.batch_bytes_max.or(kept.batch_bytes_max);
+            kept.key_hash = entry.key_hash;
         }
         kept.leaders.resize(kept.partitions as usize, None);
         for partition in described.partitions {

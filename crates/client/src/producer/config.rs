@@ -6,7 +6,7 @@ use std::time::Duration;
 use tidelog_types::TransactionalId;
 use tidelog_types::batch::Codec;
 
-use super::{Core, Murmur2, Partitioner, Producer, TransactionalProducer, new_identity};
+use super::{Core, Partitioner, Producer, TransactionalProducer, new_identity};
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::monitor::EventKind;
@@ -61,7 +61,8 @@ pub(super) struct Config {
     pub(super) transaction_timeout: Duration,
     pub(super) in_flight_max: usize,
     pub(super) compression: Compression,
-    pub(super) partitioner: Arc<dyn Partitioner>,
+    /// `None` follows each topic's `key.hash`.
+    pub(super) partitioner: Option<Arc<dyn Partitioner>>,
     pub(super) returns_records: bool,
 }
 
@@ -78,7 +79,7 @@ impl Default for Config {
             transaction_timeout: Duration::ZERO,
             in_flight_max: IN_FLIGHT_MAX,
             compression: Compression::None,
-            partitioner: Arc::new(Murmur2),
+            partitioner: None,
             returns_records: false,
         }
     }
@@ -222,9 +223,10 @@ impl ProducerBuilder {
         self
     }
 
-    /// Sets the partitioner for records that have a key. The default is [`Murmur2`].
+    /// Sets the partitioner for records that have a key. By default, the producer follows the topic's
+    /// `key.hash`, and otherwise uses [`Murmur2`](crate::Murmur2).
     pub fn partitioner(mut self, partitioner: impl Partitioner) -> Self {
-        self.config.partitioner = Arc::new(partitioner);
+        self.config.partitioner = Some(Arc::new(partitioner));
         self
     }
 

@@ -130,7 +130,7 @@ impl Core {
         self.apply_metadata(&partition.topic);
     }
 
-    /// Applies a topic's cached metadata: updates its batch size limit and starts any new
+    /// Applies a topic's cached metadata: updates its batch size limit and its hash, and starts any new
     /// partitions.
     fn apply_metadata(self: &Arc<Self>, name: &TopicName) {
         let Some(metadata) = self.cluster.metadata().topic(name) else { return };
@@ -140,8 +140,8 @@ impl Core {
             && !self.closed.load(Ordering::Acquire)
         {
             topic.limit(self.batch_bytes(&metadata));
-            if topic.partitions() < metadata.partitions {
-                debug!(topic = %name, partitions = metadata.partitions, "discovered new partitions");
+            if topic.partitions() < metadata.partitions || topic.key_hash() != metadata.key_hash {
+                debug!(topic = %name, partitions = metadata.partitions, "discovered new partitions or another key.hash");
                 *topic = Arc::new(topic.with_new_partitions(self, &metadata));
             }
         }

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
+use tidelog_types::partitioner::KeyHash;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{PartitionId, TopicName, TopicPartition};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
@@ -37,6 +38,7 @@ pub(super) struct Topic {
     name: TopicName,
     identity: Identity,
     partitions: Vec<Arc<Partition>>,
+    key_hash: KeyHash,
     /// The partition that currently receives the records without a key (the sticky partition of
     /// KIP-480).
     sticky: AtomicU32,
@@ -51,12 +53,19 @@ impl Topic {
         identity: Identity,
     ) -> Self {
         let (id, name, sticky) = (metadata.id.clone(), name.clone(), AtomicU32::new(0));
-        let topic = Self { id, name, identity, partitions: Vec::new(), sticky };
+        let topic = Self {
+            id,
+            name,
+            identity,
+            partitions: Vec::new(),
+            key_hash: metadata.key_hash,
+            sticky,
+        };
         topic.with_new_partitions(core, metadata)
     }
 
-    /// Returns a copy of this topic's state that also has the new partitions in `metadata`, and
-    /// starts a sender task for each new partition.
+    /// Returns a copy of this topic's state that has the hash and the new partitions in `metadata`,
+    /// and starts a sender task for each new partition.
     pub(super) fn with_new_partitions(&self, core: &Arc<Core>, metadata: &TopicMetadata) -> Self {
         let (name, identity) = (&self.name, self.identity);
         let batch_bytes = core.batch_bytes(metadata);
@@ -78,13 +87,17 @@ impl Topic {
         });
         let partitions = self.partitions.iter().cloned().chain(new).collect();
         let (id, name, sticky) = (self.id.clone(), name.clone(), AtomicU32::new(0));
-        let topic = Self { id, name, identity, partitions, sticky };
+        let topic = Self { id, name, identity, partitions, key_hash: metadata.key_hash, sticky };
         topic.switch_sticky(core);
         topic
     }
 
     pub(super) fn id(&self) -> &str {
         &self.id
+    }
+
+    pub(super) const fn key_hash(&self) -> KeyHash {
+        self.key_hash
     }
 
     pub(super) fn partitions(&self) -> u32 {
@@ -107,7 +120,10 @@ impl Topic {
         let chosen = match (record.partition, &record.key) {
             (Some(partition), _) => partition.0,
             (None, Some(_)) if partitions == 0 => 0,
-            (None, Some(key)) => core.config.partitioner.partition(key, partitions),
+            (None, Some(key)) => match &core.config.partitioner {
+                Some(partitioner) => partitioner.partition(key, partitions),
+                None => self.key_hash.partition(key, partitions),
+            },
             (None, None) => self.sticky_partition(core),
         };
         let Some(partition) = self.partitions.get(chosen as usize) else {
