@@ -27,6 +27,7 @@ use crate::gate::Gates;
 use crate::groups::coordinator::{Lags, Sessions};
 use crate::identity::Identity;
 use crate::index::{self, Index};
+use crate::keys::PlacementChecks;
 use crate::limits::budget::Budget;
 use crate::limits::fair::Counts;
 use crate::mirror::MirrorRuntime;
@@ -84,6 +85,8 @@ pub struct Core {
     pub(crate) index: Opaque<Index>,
     /// The tasks that decide conditional and deduplicated appends.
     pub(crate) gates: Opaque<Gates>,
+    /// The tasks that look for misplaced keys.
+    pub(crate) placement_checks: Opaque<PlacementChecks>,
     /// The schemas that were parsed recently.
     pub(crate) schemas: Opaque<Arc<ParsedSchemas>>,
     /// The samples for the console.
@@ -157,6 +160,7 @@ impl Core {
             queues: Opaque::default(),
             index: Opaque::default(),
             gates: Opaque::default(),
+            placement_checks: Opaque::default(),
             schemas: Opaque::default(),
             activity: Opaque::default(),
             clients: Opaque::default(),

@@ -15,10 +15,13 @@ pub enum KeyHash {
 }
 
 impl KeyHash {
+    /// All hashes, with the default first.
+    pub const ALL: [Self; 2] = [Self::Murmur2, Self::Crc32];
+
     /// Looks up a hash by its value in `key.hash`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Murmur2, Self::Crc32].into_iter().find(|hash| hash.name() == name)
+        Self::ALL.into_iter().find(|hash| hash.name() == name)
     }
 
     /// The value of `key.hash`.
@@ -59,21 +62,23 @@ pub struct KeyPlacement {
     pub partition: u32,
     /// The topic's number of partitions.
     pub partitions: u32,
+    /// Whether reads by key rely on the partition having no misplaced key, not even an empty one.
+    pub is_confirmed: bool,
 }
 
 impl KeyPlacement {
     /// Describes `partition` of a topic with `partitions` partitions.
     #[must_use]
     pub const fn new(hash: KeyHash, partition: u32, partitions: u32) -> Self {
-        Self { hash, partition, partitions }
+        Self { hash, partition, partitions, is_confirmed: false }
     }
 
     /// Returns the partition that `key` belongs in, if that is another one. librdkafka spreads
-    /// empty keys at random, so they belong anywhere.
+    /// empty keys at random, so they belong anywhere, unless reads rely on their partition.
     #[must_use]
     pub fn other_partition(self, key: &[u8]) -> Option<u32> {
         let expected = self.hash.partition(key, self.partitions);
-        (expected != self.partition && !key.is_empty()).then_some(expected)
+        (expected != self.partition && (self.is_confirmed || !key.is_empty())).then_some(expected)
     }
 }
 

@@ -35,13 +35,15 @@ def test_the_broker_follows_the_topics_key_hash(operator, rdkafka):
     assert (len(places), len(set(places))) == (12, 6)
 
 
-def test_an_ordered_queue_on_an_existing_topic_counts_misplaced_keys(operator, rdkafka):
-    topic = rdkafka.create_topic(2)
+def test_an_ordered_queue_on_an_existing_topic_keeps_its_producers(operator, rdkafka):
+    topic = rdkafka.create_topic(5)
+    keyed = [record(b"v", b"key-%d" % number) for number in range(20)]
+    rdkafka.produce(topic, keyed, -1)
     operator.run("queue", "create", topic, "--ordered")
-    for partition in (0, 1):
-        rdkafka.produce(topic, KEYED, partition)
-    operator.take(topic, 2)
-    assert operator.counts(topic)["misplaced"] == 1
+    rdkafka.produce(topic, keyed, -1)
+    with pytest.raises(KafkaException) as refused:
+        rdkafka.produce(topic, keyed, -1, partitioner="murmur2_random", acks="all")
+    assert refused.value.args[0].code() == KafkaError.INVALID_RECORD
 
 
 def test_keys_cannot_move_under_a_deduplication_window(operator, name):

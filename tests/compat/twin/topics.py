@@ -54,7 +54,9 @@ def site_configs(configs):
 
 
 def portable_configs(configs):
-    return {name: value for name, value in configs.items() if not name.startswith(SITE_PREFIXES)}
+    """Leaves out `key.hash`, which a topic gets only if it has several partitions."""
+    omitted = (*SITE_PREFIXES, "key.hash")
+    return {name: value for name, value in configs.items() if not name.startswith(omitted)}
 
 
 def create_with(tenant, role, count, configs):
@@ -103,6 +105,9 @@ def pause_uploads(tenant, rng, role):
 
 def add_partition(tenant, _rng, role):
     count = len(partitions(tenant, role)) + 1
+    # An index fixes the partition count.
+    if "key.index" in own_configs(describe(tenant, role)):
+        set_configs(tenant, role, {"key.index": "false", "key.hash": "any"})
     tenant.call("CreatePartitions", topics=[{"topic": tenant.name(role), "partitions": count}])
     tenant.partition_counts[role] = count
     # A key that moves to another partition has no order, so producers switch to new keys.
@@ -130,6 +135,7 @@ def upload(tenant, _rng, role):
 def inspect(tenant, _rng, role):
     topic = describe(tenant, role)
     tenant.observe("partitions", "count", len(topic.partitions))
+    tenant.observe("partitions", "hash", own_configs(topic).get("key.hash", "any"))
     tenant.observe("site-configs", "own", site_configs(own_configs(topic)))
     tenant.observe("topic-configs/own", "own", portable_configs(own_configs(topic)))
     effective = {entry.name: entry.value for entry in topic.configs}

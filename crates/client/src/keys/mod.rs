@@ -134,7 +134,7 @@ impl Keys {
         Self { freshness: Some(freshness), ..self.clone() }
     }
 
-    /// Returns a handle on one partition, for keys that a producer placed with another partitioner.
+    /// Returns a handle on one partition, for a topic whose producers don't follow one hash.
     #[must_use]
     pub fn in_partition(&self, partition: PartitionId) -> Self {
         Self { partition: Some(partition), ..self.clone() }
@@ -143,7 +143,8 @@ impl Keys {
     /// Returns the current state of a key.
     ///
     /// # Errors
-    /// If the topic has no index, or no broker responds in time.
+    /// If the topic has no index, if the answer could be stale because the key is misplaced, or if no
+    /// broker responds in time.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Entry, Error> {
         self.get_entry(key.into(), false).await
     }

@@ -5,12 +5,14 @@ use tidelog_proto::v1::condition::Test;
 use tidelog_proto::v1::{KeyAppendRecord, KeyAppendRequest, KeyAppendResponse, Record};
 use tidelog_state::metadata::KeyConfig;
 use tidelog_types::key::{CONDITIONS_MAX, VERSION_MAX};
+use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, RaftGroupId};
 use tokio::time::Instant;
 
 use super::batch::Append;
 use super::decision::{batch_bytes, end_condition, keys};
+use super::placement::first_unstored;
 use super::quoted;
 use super::route::Call;
 use crate::auth::Operation;
@@ -64,11 +66,8 @@ async fn append_here(
         return Err(Error::new(ErrorCode::InvalidRecord, message));
     }
     // In the gate, a misplaced key would fail the appends that share its batch.
-    for key in records().filter_map(|record| record.key.as_ref()) {
-        if let Some(own) = rules.placement.and_then(|placement| placement.other_partition(key)) {
-            let message = format!("key {} belongs in partition {own}, by key.hash", quoted(key));
-            return Err(Error::new(ErrorCode::InvalidRecord, message));
-        }
+    if let Some(placement) = rules.placement {
+        check_placement(call, group, placement, request).await?;
     }
     let memory = core
         .in_flight
@@ -82,6 +81,36 @@ async fn append_here(
     let append = Append { request: request.clone(), _memory: memory };
     let outcome = gate::submit(core, &call.cluster, group, append).await?;
     Ok(KeyAppendResponse { result: Some(outcome) })
+}
+
+/// Refuses misplaced keys, except for the tombstones of keys that the partition stores.
+async fn check_placement(
+    call: &Call<'_>,
+    group: RaftGroupId,
+    placement: KeyPlacement,
+    request: &KeyAppendRequest,
+) -> Result<(), Error> {
+    let refusal = |key: &[u8]| {
+        let message = format!(
+            "key {} belongs in partition {}, not {}, by key.hash: append it without naming a partition",
+            quoted(key),
+            placement.hash.partition(key, placement.partitions),
+            group.partition
+        );
+        Error::new(ErrorCode::InvalidRecord, message)
+    };
+    let mut deleted = Vec::new();
+    for Record { key, value, .. } in request.records.iter().flat_map(|entry| &entry.record) {
+        match key.as_ref().filter(|key| placement.other_partition(key).is_some()) {
+            Some(key) if value.is_some() => return Err(refusal(key)),
+            misplaced => deleted.extend(misplaced.cloned()),
+        }
+    }
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    let unstored = first_unstored(&call.session.core, &call.cluster, group, placement, deleted);
+    unstored.await?.map_or(Ok(()), |key| Err(refusal(&key)))
 }
 
 fn check_request(request: &KeyAppendRequest) -> Result<(), Error> {

@@ -17,16 +17,22 @@
 //! and loads the records (`view`). `freshness` handles tokens, and `watch` combines a scan with
 //! ordinary fetches.
 //!
+//! Without versions, producers choose the partitions. `placement` makes them agree, and `locate` guards
+//! the reads of a topic in which they may not have.
+//!
 //! # Invariants
 //!
 //! - Two appends never both succeed against one version of a key.
 //! - A conflict reports a state that was current at some time during the call.
 //! - Within the deduplication window, an id is written at most once.
+//! - A read that names no partition fails rather than ignore a newer record in another partition.
 
 mod append;
 mod batch;
 mod decision;
 mod freshness;
+mod locate;
+mod placement;
 mod read;
 mod route;
 mod scan;
@@ -35,6 +41,10 @@ mod watch;
 
 pub(crate) use self::append::append;
 pub(crate) use self::freshness::wait_for_group;
+pub(crate) use self::placement::{
+    PlacementChecks, adopt_hash_for_index, enforce_key_hash, review_stored_topics, survey_keys,
+    validate_tombstones,
+};
 pub(crate) use self::read::{get, history};
 pub(crate) use self::scan::scan;
 

@@ -10,6 +10,7 @@ use tidelog_proto::v1::{
 use tidelog_types::{Offset, RaftGroupId};
 
 use super::freshness::Read;
+use super::locate::{current, needs_all_partitions, time_of};
 use super::view::View;
 use crate::fetch::reader::READ_BYTES_MIN;
 use crate::index::{IndexKey, KeyRow, Rows};
@@ -58,20 +59,30 @@ pub(crate) async fn get(
 ) -> Result<KeyGetResponse, Error> {
     let read =
         Read::open(session, &request.topic, request.freshness.take(), request.timeout_ms).await?;
-    if !request.all_partitions {
-        return get_in(&read, read.call.partition(request.partition, &request.key)?, &request)
-            .await;
-    } else if request.partition.is_some() {
-        return Err(invalid("a request cannot set both `partition` and `all_partitions`"));
-    }
-    let responses =
-        stream::iter(read.call.partitions()).map(|group| get_in(&read, group, &request));
-    let (mut responses, mut newest) = (responses.buffered(CONCURRENCY), None);
+    let topic = read.call.topic();
+    let record = match (request.partition, request.all_partitions) {
+        (Some(_), true) => {
+            return Err(invalid("a request cannot set both `partition` and `all_partitions`"));
+        }
+        (None, true) => latest_in_all(&read, &request).await?.into_iter().max_by_key(time_of),
+        (None, false) if needs_all_partitions(topic) => {
+            current(topic, &latest_in_all(&read, &request).await?)?
+        }
+        (named, false) => {
+            get_in(&read, read.call.partition(named, &request.key)?, &request).await?.record
+        }
+    };
+    Ok(KeyGetResponse { record })
+}
+
+/// The key's latest record in each partition that has one.
+async fn latest_in_all(read: &Read<'_>, request: &KeyGetRequest) -> Result<Vec<KeyRecord>, Error> {
+    let responses = stream::iter(read.call.partitions()).map(|group| get_in(read, group, request));
+    let (mut responses, mut latest) = (responses.buffered(CONCURRENCY), Vec::new());
     while let Some(response) = responses.next().await {
-        let time = |it: &KeyRecord| it.record.as_ref().and_then(|record| record.time_ms);
-        newest = newest.into_iter().chain(response?.record).max_by_key(time);
+        latest.extend(response?.record);
     }
-    Ok(KeyGetResponse { record: newest })
+    Ok(latest)
 }
 
 async fn get_in(
@@ -99,7 +110,13 @@ pub(crate) async fn history(
 ) -> Result<KeyHistoryResponse, Error> {
     let read =
         Read::open(session, &request.topic, request.freshness.take(), request.timeout_ms).await?;
-    let group = read.call.partition(request.partition, &request.key)?;
+    let (topic, mut named) = (read.call.topic(), request.partition);
+    if named.is_none() && needs_all_partitions(topic) {
+        let (name, key) = (request.topic.clone(), request.key.clone());
+        let get = KeyGetRequest { topic: name, key, ..Default::default() };
+        named = current(topic, &latest_in_all(&read, &get).await?)?.map(|record| record.partition);
+    }
+    let group = read.call.partition(named, &request.key)?;
     let (partition, is_versioned) = (Some(group.partition.0), read.call.is_versioned());
     let forwarded = |timeout_ms| KeyHistoryRequest { partition, timeout_ms, ..request.clone() };
     read.partition(group, forwarded, |view| history_in(session, view, &request, is_versioned)).await

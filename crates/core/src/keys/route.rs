@@ -7,6 +7,7 @@ use tidelog_state::metadata::{KeyConfig, Machine, Topic};
 use tidelog_types::{ErrorCode, FeatureLevel, PartitionId, RaftGroupId, TopicId};
 use tokio::time::Instant;
 
+use super::placement::confirm_in_background;
 use crate::auth::{Operation, Resource};
 use crate::cluster::forward::Rpc;
 use crate::cluster::route::{Policy, Repeat, is_temporary};
@@ -68,6 +69,7 @@ impl<'a> Call<'a> {
                 "topic {topic} has no index of its keys: set key.index=true to read by key"
             )));
         }
+        confirm_in_background(&session.core, &call.machine, call.topic());
         Ok(call)
     }
 

@@ -10,6 +10,7 @@ use tidelog_types::RaftGroupId;
 use tidelog_types::key::{PREFIX_BYTES_MAX, before_delimiter};
 
 use super::freshness::Read;
+use super::locate::{current, is_tombstone, key_of, needs_all_partitions};
 use super::read::{CONCURRENCY, PageLimits, SKIPPED_ROWS_MAX};
 use super::route::Call;
 use super::view::View;
@@ -41,10 +42,20 @@ pub(crate) async fn scan(
     // Keys are spread evenly, so twice a partition's share almost always fills the merged page.
     let share = 2 * limits.records / groups.len() + SHARE_MARGIN;
     request.max_records = share.min(limits.records) as u32;
+    // A tombstone in one partition may have deleted a value in another.
+    let (topic, wants_tombstones) = (read.call.topic(), request.include_tombstones);
+    request.include_tombstones |= needs_all_partitions(topic);
     let pages = stream::iter(groups).map(|group| scan_partition(&read, group, &request));
     let (mut pages, mut merged) = (pages.buffered(CONCURRENCY), KeyScanResponse::default());
     while let Some(page) = pages.next().await {
         merge(&mut merged, page?, &limits);
+    }
+    if needs_all_partitions(topic) {
+        let records = std::mem::take(&mut merged.records);
+        for latest in records.chunk_by(|left, right| key_of(left) == key_of(right)) {
+            let record = current(topic, latest)?;
+            merged.records.extend(record.filter(|it| wants_tombstones || !is_tombstone(it)));
+        }
     }
     Ok(merged)
 }
@@ -80,6 +91,7 @@ async fn scan_in(
     let limits = PageLimits::new(session, request.max_records)?;
     let mut after = request.cursor.get(1..).map(|key| IndexKey(key.to_vec()));
     let (prefix, wanted, start) = (request.prefix.clone(), limits.records + 1, view.start());
+    let skips_tombstones = !request.include_tombstones;
     let find = move |rows: &Rows<'_>| {
         let (mut live, mut skipped) = (Vec::new(), 0);
         while live.len() < wanted && skipped < SKIPPED_ROWS_MAX {
@@ -87,7 +99,7 @@ async fn scan_in(
             let page = rows.latest_with_prefix(&prefix, after.as_ref(), count)?;
             after = page.get(count - 1).map(|(key, _)| key.clone());
             for (key, row) in page {
-                match row.is_tombstone || row.offset < start {
+                match (row.is_tombstone && skips_tombstones) || row.offset < start {
                     true => skipped += 1,
                     false => live.push((key, row)),
                 }

@@ -13,7 +13,7 @@ use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use prost::Message;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
-    FetchRecordsRequest, FetchedRecord, KeyRecord, KeyScanRequest, KeyWatchRequest,
+    FetchRecordsRequest, FetchedRecord, KeyGetRequest, KeyRecord, KeyScanRequest, KeyWatchRequest,
     KeyWatchResponse, OffsetSpec,
 };
 use tidelog_types::key::{Token, VERSION, version_in};
@@ -22,10 +22,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::locate::{is_tombstone, key_of, needs_all_partitions};
+use super::read::CONCURRENCY;
 use super::route::Call;
 use super::{freshness, scan};
 use crate::fetch::records;
 use crate::partition::headers::header;
+use crate::partition::partition_of;
 use crate::request::at_most;
 use crate::{Error, Reservation, Session, limits};
 
@@ -219,8 +222,16 @@ impl Follower {
         let partition = Some(self.group.partition.0);
         // A resumed watch needs only the offsets of the response.
         let max_records = if self.is_resumed { 1 } else { SCAN_RECORDS };
-        let request =
-            KeyScanRequest { topic, prefix, cursor, partition, max_records, ..Default::default() };
+        let include_tombstones = self.has_doubts()?;
+        let request = KeyScanRequest {
+            topic,
+            prefix,
+            cursor,
+            partition,
+            max_records,
+            include_tombstones,
+            ..Default::default()
+        };
         let mut page = self.watched.session.scan_keys(request).await?;
         let start = *self.next.get_or_insert(page.end_offset);
         if start < page.complete_from {
@@ -230,9 +241,11 @@ impl Follower {
         }
         let newest = page.records.iter().map(|record| record.offset + 1).max();
         self.goal = self.goal.max(newest).max(Some(page.end_offset));
-        self.cursor = Some(page.cursor).filter(|cursor| !cursor.is_empty() && !self.is_resumed);
         page.records.retain(|record| record.offset < start && !self.is_resumed);
-        Ok(page.records)
+        let mut records = self.verify(page.records).await?;
+        records.retain(|record| !is_tombstone(record));
+        self.cursor = Some(page.cursor).filter(|cursor| !cursor.is_empty() && !self.is_resumed);
+        Ok(records)
     }
 
     async fn fetch(&mut self) -> Result<Vec<KeyRecord>, Error> {
@@ -250,14 +263,45 @@ impl Follower {
         if self.next.is_some_and(|next| next < response.complete_from) {
             return Err(expired("some changes expired before the client read them"));
         }
-        self.next = Some(response.next_offset);
         let change = |FetchedRecord { offset, record }| {
             let record = record
                 .filter(|it| it.key.as_ref().is_some_and(|key| key.starts_with(&request.prefix)))?;
             let version = header(&record, VERSION).map_or(0, |it| version_in(it));
             Some(KeyRecord { partition, offset, version, record: Some(record) })
         };
-        Ok(response.records.into_iter().filter_map(change).collect())
+        let changes = Vec::from_iter(response.records.into_iter().filter_map(change));
+        let records = self.verify(changes).await?;
+        self.next = Some(response.next_offset);
+        Ok(records)
+    }
+
+    /// Whether the topic may have a key in several partitions.
+    fn has_doubts(&self) -> Result<bool, Error> {
+        let machine = self.watched.session.core.cluster()?.machine();
+        Ok(machine.topic(self.group.topic).is_some_and(needs_all_partitions))
+    }
+
+    /// The partitions of a watch have no common order, so a record could overwrite a newer one from
+    /// another partition. In that case, this fails as `Get` does.
+    async fn verify(&self, records: Vec<KeyRecord>) -> Result<Vec<KeyRecord>, Error> {
+        if !self.has_doubts()? {
+            return Ok(records);
+        }
+        let verified = stream::iter(records).map(|record| self.verify_one(record));
+        verified.buffered(CONCURRENCY).try_collect().await
+    }
+
+    async fn verify_one(&self, record: KeyRecord) -> Result<KeyRecord, Error> {
+        let Watched { session, request, .. } = &*self.watched;
+        let machine = session.core.cluster()?.machine();
+        let own = machine.topic(self.group.topic).map(|it| partition_of(it, key_of(&record)));
+        // Of two values in different partitions, it is enough to check the misplaced one.
+        if own == Some(self.group.partition) && !is_tombstone(&record) {
+            return Ok(record);
+        }
+        let (topic, key) = (request.topic.clone(), Bytes::copy_from_slice(key_of(&record)));
+        let current = session.get_key(KeyGetRequest { topic, key, ..Default::default() }).await?;
+        Ok(current.record.filter(|it| it.partition != record.partition).unwrap_or(record))
     }
 }
 

@@ -12,6 +12,7 @@ use tidelog_proto::v1::Error;
 use tidelog_state::metadata::ContentRules;
 use tidelog_state::partition::{FirstSequence, RESTORE_REVISION};
 use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Invalid, Rules};
+use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, canary, queue};
 use tokio::time::{Instant, timeout_at};
@@ -90,7 +91,11 @@ impl Reserved {
             check_mode(&replica, topic_rules.mode_revision)?;
         }
         let (base_offset, is_broker, is_transactional) = match writer {
-            Writer::Conditional(base_offset) => (base_offset, true, false),
+            Writer::Conditional(base_offset) => {
+                // Each append was checked on its own, and may delete a misplaced key.
+                topic_rules.placement = None;
+                (base_offset, true, false)
+            }
             Writer::Mirror(_) => {
                 topic_rules.batch_bytes_max = limits::BATCH_BYTES_MAX;
                 topic_rules.log_bytes_max = None;
@@ -153,10 +158,18 @@ impl Reserved {
         })
     }
 
+    /// The keys that the partition accepts, if the topic has `key.hash`.
+    pub(crate) const fn placement(&self) -> Option<KeyPlacement> {
+        self.rules.placement
+    }
+
     /// Validates the batch on the calling thread. Returns `None` if decompressing it would take too
     /// long for an async worker.
     pub(crate) fn validate_now(&self) -> Option<Result<Batch, AppendError>> {
-        let mut rules = self.rules;
+        self.validate_inline(self.rules)
+    }
+
+    fn validate_inline(&self, mut rules: Rules) -> Option<Result<Batch, AppendError>> {
         let is_compressed = self.codec != Codec::None;
         if is_compressed {
             let slowness = if self.codec == Codec::Gzip { GZIP_SLOWNESS } else { 1 };
@@ -180,18 +193,37 @@ impl Reserved {
     /// Validates the batch. A large compressed batch is validated on another thread, and fails if
     /// that does not finish by the produce request's deadline.
     pub(crate) async fn validate(&self, core: &Core) -> Result<Batch, AppendError> {
-        if let Some(validated) = self.validate_now() {
+        self.validate_by(core, self.rules).await
+    }
+
+    /// Like [`Reserved::validate`], but the caller checks the partition of each key.
+    pub(crate) async fn validate_without_placement(
+        &self,
+        core: &Core,
+    ) -> Result<Batch, AppendError> {
+        let mut rules = self.rules;
+        rules.placement = None;
+        self.validate_by(core, rules).await
+    }
+
+    async fn validate_by(&self, core: &Core, rules: Rules) -> Result<Batch, AppendError> {
+        if let Some(validated) = self.validate_inline(rules) {
             return validated;
         }
-        timeout_at(self.deadline, self.validate_compressed(core)).await.unwrap_or_else(|_| {
-            let message = "the batch timed out while it waited to be decompressed and validated";
-            Err(Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false).into())
-        })
+        timeout_at(self.deadline, self.validate_compressed(core, rules)).await.unwrap_or_else(
+            |_| {
+                let message =
+                    "the batch timed out while it waited to be decompressed and validated";
+                Err(Error::new(ErrorCode::RequestTimedOut, message)
+                    .with_maybe_written(false)
+                    .into())
+            },
+        )
     }
 
     /// Validates a batch that is compressed, or that the topic compresses.
-    async fn validate_compressed(&self, core: &Core) -> Result<Batch, AppendError> {
-        let (batch, rules) = (self.batch.clone(), self.rules);
+    async fn validate_compressed(&self, core: &Core, rules: Rules) -> Result<Batch, AppendError> {
+        let batch = self.batch.clone();
         let work = move |bytes_max: usize| {
             let mut rules = rules;
             rules.decompressed_bytes_max = bytes_max.min(rules.decompressed_bytes_max);

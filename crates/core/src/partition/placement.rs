@@ -18,6 +18,7 @@ pub(crate) fn partition_of(topic: &Topic, key: &[u8]) -> PartitionId {
 pub(crate) fn key_placement(topic: &Topic, partition: PartitionId) -> Option<KeyPlacement> {
     let partitions = topic.partitions.len() as u32;
     let hash = topic.configs.key_hash().unwrap_or_default();
-    (partitions > 1 && !topic.configs.is_versioned())
-        .then(|| KeyPlacement::new(hash, partition.0, partitions))
+    let mut placement = KeyPlacement::new(hash, partition.0, partitions);
+    placement.is_confirmed = topic.has_placed_keys();
+    topic.producers_place_keys().then_some(placement)
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tidelog_types::batch::Invalid;
+use tidelog_types::batch::{BatchError, Invalid};
 
 use super::invalid_batch;
 use crate::{Budget, Error, Reservation};
@@ -16,6 +16,8 @@ pub struct AppendError {
     /// The first records that break a rule of the topic, in order. Empty if the batch failed for
     /// another reason.
     pub records: Box<[RecordError]>,
+    /// Whether those records are all misplaced tombstones, whose keys the partition may store.
+    pub(crate) is_for_tombstones: bool,
     /// Boxed, because the result of every batch has room for this error.
     _memory: Option<Box<Reservation>>,
 }
@@ -32,7 +34,7 @@ pub struct RecordError {
 
 impl AppendError {
     pub(crate) fn new(error: Error, records: Vec<RecordError>) -> Self {
-        Self { error, records: records.into(), _memory: None }
+        Self { error, records: records.into(), is_for_tombstones: false, _memory: None }
     }
 
     /// Keeps the first record, and as many more as `budget` has room for. A tiny compressed batch can
@@ -44,15 +46,18 @@ impl AppendError {
             |record: &&RecordError| memory.grow(size_of::<RecordError>() + record.message.len());
         let more = records.iter().skip(1).take_while(fits).count();
         records.truncate(1 + more);
-        Self { error: self.error, records: records.into(), _memory: Some(Box::new(memory)) }
+        Self { records: records.into(), _memory: Some(Box::new(memory)), ..self }
     }
 }
 
 impl From<Invalid> for AppendError {
     fn from(invalid: Invalid) -> Self {
+        let may_be_stored = |error: &BatchError| matches!(error, BatchError::Misplaced { is_tombstone: true, placement, .. } if !placement.is_confirmed);
+        let is_for_tombstones = may_be_stored(&invalid.error)
+            && invalid.records.iter().all(|(_, error)| may_be_stored(error));
         let records = invalid.records.into_iter();
         let records = records.map(|(index, err)| RecordError { index, message: err.to_string() });
-        Self::new(invalid_batch(invalid.error), records.collect())
+        Self { is_for_tombstones, ..Self::new(invalid_batch(invalid.error), records.collect()) }
     }
 }
 

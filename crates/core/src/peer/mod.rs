@@ -1,5 +1,5 @@
 //! The services that only brokers call: `RaftService`, `controller`, `propagation`, `transactions`,
-//! `queues`, `activity`, `health`, `mirrors`, `remote` and `replacement`.
+//! `queues`, `activity`, `health`, `keys`, `mirrors`, `remote` and `replacement`.
 //!
 //! A broker sends its requests through `cluster::forward`. A forwarded client request arrives at the
 //! ordinary public service on the internal listener.
@@ -8,6 +8,7 @@ mod activity;
 mod admission;
 mod controller;
 mod health;
+mod keys;
 mod mirrors;
 mod propagation;
 mod queues;
@@ -21,6 +22,7 @@ use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::activity_peer_service_server::ActivityPeerServiceServer;
 use tidelog_proto::v1::controller_service_server::ControllerServiceServer;
 use tidelog_proto::v1::health_peer_service_server::HealthPeerServiceServer;
+use tidelog_proto::v1::key_peer_service_server::KeyPeerServiceServer;
 use tidelog_proto::v1::mirror_peer_service_server::MirrorPeerServiceServer;
 use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
 use tidelog_proto::v1::queue_peer_service_server::QueuePeerServiceServer;
@@ -86,6 +88,7 @@ impl Core {
                     .max_decoding_message_size(MESSAGE_BYTES_MAX),
             )
             .add_service(queues)
+            .add_service(KeyPeerServiceServer::new(keys::KeyPeer(Arc::clone(self))))
             .add_service(ActivityPeerServiceServer::new(activity::ActivityPeer(Arc::clone(self))))
             .add_service(HealthPeerServiceServer::new(health::HealthPeer(Arc::clone(self))))
             .add_service(ReplacementPeerServiceServer::new(replacement::ReplacementPeer(

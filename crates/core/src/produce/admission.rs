@@ -1,4 +1,5 @@
-//! The checks of a produced batch that need other features: its schemas and its transaction.
+//! The checks of a produced batch that need other features: its schemas, its transaction and its
+//! misplaced tombstones.
 
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 
 use super::InTransaction;
 use crate::cluster::Cluster;
+use crate::keys::validate_tombstones;
 use crate::partition::{AppendError, QueuedBatch, Reserved, Writer};
 use crate::schemas::validation;
 use crate::transactions::coordinator::Enlistment;
@@ -56,7 +58,12 @@ impl Admission {
     /// Validates the batch, and asks the coordinator if the batch would open a transaction.
     pub(super) async fn prepare(&self, session: &Session) -> Result<Prepared, AppendError> {
         let Reserved { cluster, replica, content, deadline, .. } = &self.reserved;
-        let batch = self.reserved.validate(&session.core).await?;
+        let batch = match self.reserved.validate(&session.core).await {
+            Err(refusal) if refusal.is_for_tombstones => {
+                Box::pin(validate_tombstones(&session.core, &self.reserved, refusal)).await?
+            }
+            validated => validated?,
+        };
         if let Some(rules) = *content {
             let records = batch.as_bytes();
             let check = validation::check(
@@ -78,7 +85,10 @@ impl Admission {
         if self.reserved.content.is_some() || self.opening_producer().is_some() {
             return None;
         }
-        Some(self.reserved.validate_now()?.map(|batch| Prepared { batch, number: None }))
+        match self.reserved.validate_now()? {
+            Err(refusal) if refusal.is_for_tombstones => None,
+            validated => Some(validated.map(|batch| Prepared { batch, number: None })),
+        }
     }
 
     pub(super) fn enqueue(

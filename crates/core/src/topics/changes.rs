@@ -17,6 +17,7 @@ use tracing::info;
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unexpected, unknown_topic};
+use crate::keys::adopt_hash_for_index;
 use crate::preview::States;
 use crate::preview::topics::compare;
 use crate::security::audit::changes::Change;
@@ -185,9 +186,10 @@ impl TopicChanges<'_> {
         let configs = format_configs(changes.map(|(key, value)| (&**key, value.as_deref())));
         let configure = async {
             let (cluster, scope, changes) = edited?;
-            let changes =
+            let mut changes: Vec<_> =
                 changes.into_iter().map(|(key, value)| ConfigChange { key, value }).collect();
             let before = cluster.machine();
+            adopt_hash_for_index(self.session, &before, scope, &mut changes, self.deadline).await?;
             self.apply(&cluster, &Command::SetConfigs { scope, changes }).await?;
             match topic {
                 _ if self.validate_only => {}

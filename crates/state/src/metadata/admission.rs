@@ -14,7 +14,7 @@ use super::config_key::truncate;
 use super::config_overrides::{Catalog, invalid_config};
 use super::{
     AssignmentTarget, Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue,
-    Machine, Rejection, TopicConfig,
+    Machine, Rejection, Topic, TopicConfig,
 };
 
 const COMPACTS_PROTECTED: &str = "a topic that protects its queues cannot be compacted, because \
@@ -33,6 +33,14 @@ impl Machine {
     /// something depends on their count.
     pub fn admit(&self, command: &Command) -> Result<(), Rejection> {
         match command {
+            // A retry adds nothing.
+            Command::AddPartitions { topic, partitions, .. }
+                if self
+                    .topic(*topic)
+                    .is_some_and(|it| it.partitions.len() == *partitions as usize) =>
+            {
+                self.refuse_mirror(*topic)
+            }
             Command::AddPartitions { topic, .. }
             | Command::CreateAssigned {
                 topic,
@@ -69,11 +77,20 @@ impl Machine {
                 format!("the deduplication window of queue {} would miss repeated ids", queue.name)
             }),
         });
-        let has_hash = self.topic(topic).is_some_and(|topic| topic.configs.key_hash().is_some());
-        let by_hash = || "the topic has key.hash, which keeps each key in one partition".to_owned();
-        match harm.or_else(|| has_hash.then(by_hash)) {
+        let Some(Topic { name, configs, .. }) = self.topic(topic) else { return Ok(()) };
+        let by_config = if configs.key_config().is_some_and(|keys| !keys.is_versioned) {
+            Some("the topic has key.index, and reads by key would miss the keys that move")
+        } else {
+            configs
+                .key_hash()
+                .map(|_| "the topic has key.hash, which keeps each key in one partition")
+        };
+        match harm.as_deref().or(by_config) {
             Some(harm) => {
-                let message = format!("cannot add partitions: {harm}");
+                let message = format!(
+                    "cannot add partitions: {harm}; move the records to a larger topic with \
+                     `tidelog topic copy {name} NEW --partitions N`"
+                );
                 Err(Rejection::new(ErrorCode::InvalidPartitions, message))
             }
             None => Ok(()),
@@ -97,28 +114,32 @@ impl Machine {
         lags(before).check_change_to(lags(&after)).map_err(invalid_config)
     }
 
-    /// Another hash moves keys and ids to other partitions. An ordered queue's topic may still get
-    /// its first hash, which names what its producers already use.
+    /// Another hash moves keys and ids to other partitions, and none lets producers do so. An ordered
+    /// queue's topic may still get its first hash, which names what its producers already use.
     fn admit_key_hash(
         &self,
         topic: TopicId,
         before: &ConfigOverrides,
         after: &ConfigOverrides,
     ) -> Result<(), Rejection> {
-        let moves_keys = before.key_hash().unwrap_or_default()
-            != after.key_hash().unwrap_or_default()
-            && self.topic(topic).is_some_and(|topic| topic.partitions.len() > 1);
-        let dependent = self.queues.on_topic(topic).find(|queue| {
-            queue.settings.dedup_window_ms.is_some()
-                || (queue.settings.ordered && before.key_hash().is_some())
-        });
-        match dependent.filter(|_| moves_keys) {
-            Some(queue) => Err(invalid_config(format!(
-                "cannot change key.hash: queue {} needs each key to stay in its partition",
-                queue.name
-            ))),
-            None => Ok(()),
+        let (old, new) = (before.key_hash(), after.key_hash());
+        if old == new || !self.topic(topic).is_some_and(Topic::producers_place_keys) {
+            return Ok(());
         }
+        let moves_keys = old.unwrap_or_default() != new.unwrap_or_default();
+        let dependent = self.queues.on_topic(topic).find(|queue| {
+            (queue.settings.dedup_window_ms.is_some() && moves_keys)
+                || (queue.settings.ordered && old.is_some())
+        });
+        let is_indexed = after.key_config().is_some_and(|keys| !keys.is_versioned);
+        let problem = match dependent {
+            Some(queue) => format!("queue {} needs each key to stay in its partition", queue.name),
+            None if is_indexed && new.is_none() => {
+                "reads by key rely on it, so keep it or also set key.index=false".to_owned()
+            }
+            None => return Ok(()),
+        };
+        Err(invalid_config(format!("cannot change key.hash: {problem}")))
     }
 
     /// Whether a topic with these defaults and configs is both protected and compacted.

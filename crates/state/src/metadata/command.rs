@@ -217,6 +217,14 @@ pub enum Command {
         /// The report.
         report: Box<super::MoveReport>,
     },
+    /// Records that all keys of an indexed topic are in their partitions. It does nothing if the topic
+    /// has another hash by now. Needs [`FeatureLevel::SAFE_DEFAULTS`].
+    ConfirmKeyPlacement {
+        /// The topic.
+        topic: TopicId,
+        /// The value of `key.hash` that the keys were checked against.
+        hash: String,
+    },
 }
 
 /// The topic that gets the partitions of a [`Command::CreateAssigned`].

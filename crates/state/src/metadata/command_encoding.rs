@@ -41,6 +41,7 @@ stored! {
         27 => SetClusterSettings { changes },
         28 => FreezeForPromotion { topics, cluster },
         29 => ReportMove { report },
+        30 => ConfirmKeyPlacement { topic, hash },
     } was FormAtFirstLevel;
     struct BrokerSpec { id, incarnation, rack, addresses & software as SoftwareAsAddress };
     enum AssignmentTarget { 0 => NewTopic { name, configs }, 1 => ExistingTopic { first_partition } };

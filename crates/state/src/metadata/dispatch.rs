@@ -8,8 +8,8 @@ use super::config_overrides::{Catalog, invalid_config};
 use super::machine::{PRODUCER_IDS_PER_BLOCK, unknown_topic};
 use super::queues::QUEUE_PROTECTION;
 use super::{
-    AssignmentTarget, Change, Command, ConfigChange, ConfigScope, Machine, Outcome, Rejection,
-    Reply, TopicState,
+    AssignmentTarget, Change, Command, ConfigChange, ConfigScope, Machine, MirrorChange, Outcome,
+    Rejection, Reply, TopicState,
 };
 
 impl Machine {
@@ -32,7 +32,12 @@ impl Machine {
             Command::RegisterBroker { broker } => self.register(broker, changes),
             Command::RenewBroker { broker, token } => self.renew(*broker, *token, changes),
             Command::JoinBroker { token } => self.join(*token, changes),
-            Command::CreateTopic { .. } => self.create_topic(command, append_time, changes),
+            Command::CreateTopic { topic, .. } => self
+                .create_topic(command, append_time, changes)
+                .inspect(|_| self.place_keys_of_new_topic(*topic, changes)),
+            Command::ConfirmKeyPlacement { topic, hash } => {
+                Ok(self.confirm_key_placement(*topic, hash, changes))
+            }
             Command::DeleteTopic { topic } => self
                 .check_deletable(*topic)
                 .and_then(|()| self.delete_topic(*topic, append_time, changes)),
@@ -68,7 +73,12 @@ impl Machine {
             Command::ChangeQueues { change } => self.change_queues(change, append_time, changes),
             Command::ChangeSchemas { change } => self.change_schemas(change),
             Command::ChangeMirror { name, change } => {
-                self.change_mirror(name, change, append_time, changes)
+                let outcome = self.change_mirror(name, change, append_time, changes)?;
+                // A mirror copies records wherever its source has them.
+                if let MirrorChange::Adopt(topics) = change {
+                    topics.iter().for_each(|(topic, _)| self.doubt_key_placement(*topic, changes));
+                }
+                Ok(outcome)
             }
             Command::SetReadOnly { topics, is_read_only } => {
                 self.set_read_only(topics, *is_read_only, "", append_time)
@@ -108,7 +118,10 @@ impl Machine {
                 };
                 let numbers = (first..).take(assignments.len());
                 let groups = numbers.map(|number| RaftGroupId::new(*topic, PartitionId(number)));
-                reply.inspect(|_| self.pin(groups, append_time))
+                reply.inspect(|_| {
+                    self.pin(groups, append_time);
+                    self.place_keys_of_new_topic(*topic, changes);
+                })
             }
         }
     }
@@ -150,8 +163,12 @@ impl Machine {
             }
             _ => changed.check_change(configs)?,
         }
+        let keeps_keys = changed.key_hash() == configs.key_hash() && changed.key_config().is_some();
         *configs = changed;
         changes.push(change);
+        if let (ConfigScope::Topic(id), false) = (scope, keeps_keys) {
+            self.doubt_key_placement(id, changes);
+        }
         if let (ConfigScope::Topic(id), true) = (scope, protects) {
             self.protect_guests(id);
         }

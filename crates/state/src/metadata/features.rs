@@ -74,6 +74,9 @@ impl Machine {
             Command::FreezeForPromotion { .. } | Command::ReportMove { .. } => {
                 self.require(FeatureLevel::REPORTS, "recording a move")
             }
+            Command::ConfirmKeyPlacement { .. } => {
+                self.require(FeatureLevel::SAFE_DEFAULTS, "confirming the placement of keys")
+            }
             Command::SetReadOnly { .. } => {
                 self.require(FeatureLevel::MIRRORING, "a read-only topic")
             }

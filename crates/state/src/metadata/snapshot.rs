@@ -27,7 +27,10 @@ stored! {
         is_draining since 3,
     };
     struct Address { listener, host, port };
-    struct Topic { id, name, state, created, configs, partitions, deleting_on };
+    struct Topic {
+        id, name, state, created, configs, partitions, deleting_on;
+        1 => has_placed_keys needs SAFE_DEFAULTS,
+    };
     enum TopicState { 0 => Live, 1 => Deleting };
     struct Partition {
         state, replicas, voters, initializer, leader, voters_at since 2, revision since 2,

@@ -51,13 +51,15 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
     /// See [`Topic::deleting_on`].
     pub(super) deleting_on: Vec<NodeId>,
+    /// See [`Topic::has_placed_keys`].
+    pub(super) has_placed_keys: bool,
 }
 
 inventory!(Topic {
     TopicIds: id;
     Partitions: name, state;
     TopicConfigs: configs;
-    Brokers: created, deleting_on;
+    Brokers: created, deleting_on, has_placed_keys;
 } nested: partitions);
 
 impl Topic {

@@ -75,7 +75,16 @@ impl Machine {
     ) -> Outcome {
         self.names.insert(name.clone(), id);
         let (state, deleting_on) = (TopicState::Live, Vec::new());
-        let topic = Topic { id, name, state, created, configs, partitions, deleting_on };
+        let topic = Topic {
+            id,
+            name,
+            state,
+            created,
+            configs,
+            partitions,
+            deleting_on,
+            has_placed_keys: false,
+        };
         let outcome = creation_outcome(&topic);
         self.topics.insert(topic);
         changes.push(Change::TopicCreated(id));
@@ -133,6 +142,9 @@ impl Machine {
     ) -> Outcome {
         let first = self.topics[&id].partitions.len() as u32;
         let total = first + new.len() as u32;
+        if total > first {
+            self.doubt_key_placement(id, changes);
+        }
         self.topics.add_partitions(id, new);
         let group = |number| Change::Partition(RaftGroupId::new(id, PartitionId(number)));
         changes.extend((first..total).map(group));

@@ -146,8 +146,7 @@ pub enum BatchError {
     /// A record's key belongs in another partition.
     #[error(
         "the key of record {index} belongs in partition {expected}, not {}, because the topic has \
-         key.hash={}: set the producer's partitioner to match (partitioner={} in librdkafka), or \
-         change key.hash",
+         key.hash={}: set the producer's partitioner to match (partitioner={} in librdkafka)",
         placement.partition,
         placement.hash.name(),
         placement.hash.librdkafka_partitioner()
@@ -159,6 +158,8 @@ pub enum BatchError {
         expected: u32,
         /// The partition that the batch was sent to.
         placement: KeyPlacement,
+        /// Whether the record has no value.
+        is_tombstone: bool,
     },
     /// The batch is too large once it has the codec of its topic.
     #[error(

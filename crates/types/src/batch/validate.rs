@@ -69,7 +69,7 @@ impl Rules {
         }
         self.check_timestamp(index, record.timestamp)?;
         self.check_size(index, record)?;
-        record.key.clone().map_or(Ok(()), |key| self.check_partition(index, &records[key]))
+        self.check_partition(index, record, records)
     }
 
     fn check_size(&self, index: u32, record: &Span) -> Result<(), BatchError> {
@@ -80,10 +80,13 @@ impl Rules {
         Ok(())
     }
 
-    fn check_partition(&self, index: u32, key: &[u8]) -> Result<(), BatchError> {
+    fn check_partition(&self, index: u32, record: &Span, records: &[u8]) -> Result<(), BatchError> {
         let Some(placement) = self.placement else { return Ok(()) };
-        match placement.other_partition(key) {
-            Some(expected) => Err(BatchError::Misplaced { index, expected, placement }),
+        match record.key.clone().and_then(|key| placement.other_partition(&records[key])) {
+            Some(expected) => {
+                let is_tombstone = record.value.is_none();
+                Err(BatchError::Misplaced { index, expected, placement, is_tombstone })
+            }
             None => Ok(()),
         }
     }

@@ -126,14 +126,7 @@ pub(super) async fn get(globals: &Globals, client: &Client, args: GetArgs) -> Re
                 entry.version
             )));
         }
-        None if args.all_partitions => {
-            return Err(Failure::new(format!("topic {topic} has no key {name:?}")));
-        }
-        None => {
-            return Err(Failure::new(format!("topic {topic} has no key {name:?}")).next_step(
-                "if a producer with another partitioner wrote it, add --all-partitions",
-            ));
-        }
+        None => return Err(Failure::new(format!("topic {topic} has no key {name:?}"))),
     };
     let mut sink = Sink::stdout(globals, client, &args.source.format);
     sink.print(consumed(record)).await?;

@@ -1,6 +1,7 @@
 //! Conditional appends and reads by key, with the Rust client.
 
 mod appends;
+mod placement;
 mod reads;
 mod tokens;
 mod watches;
@@ -16,6 +17,8 @@ use crate::transactions::connect;
 
 pub(crate) const VERSIONED: (&str, &str) = ("key.versions", "true");
 const INDEXED: (&str, &str) = ("key.index", "true");
+/// Lets an indexed topic accept a key in any partition, as one from before feature level 27 does.
+const UNENFORCED: (&str, &str) = ("key.hash", "any");
 
 /// Starts a cluster with the topic `t`.
 pub(crate) async fn start(

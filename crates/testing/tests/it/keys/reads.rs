@@ -1,5 +1,6 @@
 use tidelog_client::keys::{Append, History, Scan};
 use tidelog_client::{Compression, Offset, PartitionId, Position, Record, Timestamp, Until};
+use tidelog_types::partitioner::partition_for_key;
 
 use super::{INDEXED, VERSIONED, pair, put, start, start_compacted, value};
 use crate::transactions::eventually;
@@ -62,16 +63,13 @@ async fn a_scan_merges_the_partitions_of_a_topic_that_was_indexed_later() {
     assert_eq!(pairs(keys.scan("k0001")).await, expected[1..2]);
 
     let (long, mut found) = ("k".repeat(2_000), 0);
-    producer
-        .send(Record::to("t").key(long.clone()).value("placed").partition(PartitionId(4)))
-        .await
-        .unwrap();
+    let written = producer.send(Record::to("t").key(long.clone()).value("placed")).await.unwrap();
     for partition in (0..5).map(PartitionId) {
         found += value(&keys.in_partition(partition), &long).await.iter().count();
     }
     assert_eq!(
         (found, keys.find(long).await.unwrap().record.unwrap().partition),
-        (1, PartitionId(4))
+        (1, written.partition)
     );
 }
 
@@ -127,11 +125,14 @@ async fn a_read_succeeds_although_some_transaction_is_always_open() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scan_skips_no_key_when_one_partition_holds_most_of_them() {
     let (_cluster, _client, keys) = start(1, 16, &[INDEXED]).await;
-    let names = Vec::from_iter((0..300).map(|number| format!("k{number:03}")));
-    for (number, names) in (0..).zip(names.chunks(10)) {
-        let partition = PartitionId(if number % 10 == 5 { number / 2 } else { 0 });
-        let append = names.iter().fold(Append::new(), |append, name| append.put(name.clone(), "v"));
-        keys.in_partition(partition).append(append).await.unwrap();
+    let (mut candidates, mut names) = ((0..).map(|number| format!("k{number:05}")), Vec::new());
+    for number in 0..30 {
+        let partition = if number % 10 == 5 { number / 2 } else { 0 };
+        let belongs = |name: &String| partition_for_key(name.as_bytes(), 16) == partition;
+        let chunk = Vec::from_iter(candidates.by_ref().filter(belongs).take(10));
+        let append = chunk.iter().fold(Append::new(), |append, name| append.put(name.clone(), "v"));
+        keys.append(append).await.unwrap();
+        names.extend(chunk);
     }
     let expected = Vec::from_iter(names.iter().map(|name| format!("{name}=v")));
     assert_eq!(pairs(keys.scan("").page_records(100)).await, expected);
