@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tidelog_log::Histogram;
-use tidelog_log::disk::{BoundedDisk, Disk, OsDisk, TimedDisk};
+use tidelog_log::disk::{BoundedDisk, Disk, OsDisk, TimedDisk, page_cache_id};
 use tidelog_log::flusher::ThreadFlusher;
 use tidelog_raft::{SystemClock, TcpConnector, ThreadExecutor};
 use tidelog_state::metadata::Software;
@@ -34,7 +34,7 @@ pub struct Environment {
     pub maps: Arc<dyn OpenMap>,
     /// Changes the log filter at run time. `None` if it cannot be changed.
     pub log_filter: Option<Arc<dyn LogFilter>>,
-    /// Whether to lock the data directory. A simulated disk cannot be locked.
+    /// Whether to lock, restrict and watch the data directory. A simulated disk supports none of that.
     pub lock_data_dir: bool,
     /// This broker's version and supported feature levels.
     pub software: Software,
@@ -57,7 +57,8 @@ impl Environment {
     pub fn system(config: &Config) -> io::Result<Self> {
         let entropy = Arc::new(|| getrandom::u64().expect("the operating system has randomness"));
         let syncs = Arc::new(Histogram::default());
-        let boot = boot(entropy());
+        // A random id makes every start after a crash count as a power loss.
+        let boot = page_cache_id(&config.data_dir).unwrap_or_else(|| format!("{:016x}", entropy()));
         let executor = ThreadExecutor::new(config.storage.read_threads as usize)?;
         let node = tidelog_raft::Environment {
             disk: Arc::new(TimedDisk::new(system_disk(config)?, Arc::clone(&syncs))),
@@ -104,18 +105,6 @@ impl Environment {
 fn compute_threads(config: &Config) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     cores.clamp(2, limits::decompression_budget(config) / limits::SMALL_BATCH_BYTES_MAX)
-}
-
-/// The file in which Linux exposes a unique id for the current boot. See `random(4)`.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-
-/// Returns the id of the machine's current boot. When the id changes between two starts, the broker
-/// assumes a power loss. If the system has no boot id, returns a random one, so the broker assumes
-/// a power loss at every start.
-fn boot(random: u64) -> String {
-    let id = std::fs::read_to_string(BOOT_ID).ok();
-    let id = id.map(|id| id.trim().to_owned()).filter(|id| !id.is_empty());
-    id.unwrap_or_else(|| format!("{random:016x}"))
 }
 
 /// The operating system's disk, with a limit on how many log files are open at once, so that file

@@ -24,7 +24,7 @@ pub(crate) struct World {
     pub(crate) valve: Arc<Valve>,
     /// The number of open connections that the node has made.
     pub(crate) open: Arc<AtomicUsize>,
-    /// The operating system's boot id.
+    /// The id of the page cache.
     pub(crate) boot: String,
 }
 

@@ -3,6 +3,7 @@
 mod bounded;
 mod lock;
 mod os;
+mod page_cache;
 mod timed;
 
 use std::fmt::Debug;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 pub use bounded::BoundedDisk;
 pub use lock::{DataLock, LockError};
 pub use os::OsDisk;
+pub use page_cache::{BOOT_FILE, page_cache_id};
 pub use timed::TimedDisk;
 
 use crate::full_disk::Failure;

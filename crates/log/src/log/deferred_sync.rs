@@ -16,6 +16,7 @@ use tidelog_types::Durability;
 
 use super::state::{CachedEntry, State};
 use super::{Log, lock};
+use crate::disk::BOOT_FILE;
 use crate::entry::Kind;
 use crate::flusher::FlushJob;
 use crate::segment::Segment;
@@ -140,6 +141,9 @@ impl Log {
             // The marker file could not be written. This error is not passed on to callers: the log
             // has already failed, and keeps reporting the error that caused that.
             self.poison(io::Error::other(err));
+            // Withdraw the proof that unsynced writes have survived. That needs no sync, because the
+            // proof holds only as long as the page cache does. If this fails too, so will a restart.
+            let _ = self.env.disk.remove_file(&self.env.data.join(BOOT_FILE));
         }
     }
 
