@@ -35,6 +35,7 @@ mod compaction;
 mod consumers;
 mod context;
 mod cuts;
+mod data_dirs;
 mod delivery_timeout;
 mod demo;
 mod dev;

@@ -3,9 +3,10 @@
 //! (`join`), or takes the place of its own lost disk (`replacement`). Brokers exchange identities
 //! with their `contacts` in a `handshake` before any Raft message, so a broker with a wiped disk
 //! never votes under its old identity. Then `run` opens the metadata Raft group and starts the
-//! background tasks, and `registry` publishes the broker's addresses.
+//! background tasks, `registry` publishes the broker's addresses, and `data_dir` guards its files.
 
 mod contacts;
+mod data_dir;
 mod decision;
 mod formation;
 pub(crate) mod handshake;
@@ -39,7 +40,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if needed, locks it, and reads the broker's identity.
+    /// Creates the directory if needed, locks it, makes it private, and reads the broker's identity.
     #[inline(never)]
     pub fn open<'a>(
         config: &'a Config,
@@ -79,6 +80,9 @@ async fn open_data_dir(config: &Config, env: &Environment) -> Result<DataDir, St
         create_dir_all(&*disk, &data).map_err(unusable)?;
         let lock = if lock { Some(DataLock::acquire(&data).map_err(locked)?) } else { None };
         let identity = Identity::read(&*disk, &data, broker)?;
+        if lock.is_some() {
+            data_dir::make_private(&data).map_err(unusable)?;
+        }
         if identity.is_some() {
             identity::joined(&*disk, &data)?;
         }

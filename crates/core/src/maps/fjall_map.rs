@@ -11,6 +11,7 @@ use std::{fmt, fs, io};
 use fjall::compaction::Leveled;
 use fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use tidelog_log::disk::{Disk, OsDisk};
 
 use crate::{Map, OpenMap, Pair, Put, SledMaps, limits};
 
@@ -44,8 +45,17 @@ struct FjallMap {
     database: Database,
 }
 
+/// Creates `dir` unless it exists. sled and fjall would make it readable for other users.
+fn create_private(dir: &Path) -> io::Result<()> {
+    match OsDisk.create_dir(dir) {
+        Err(err) if err.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created,
+    }
+}
+
 impl OpenMap for DiskMaps {
     fn open(&self, dir: &Path) -> io::Result<Arc<dyn Map>> {
+        create_private(dir)?;
         SledMaps.open(dir)
     }
 
@@ -54,6 +64,7 @@ impl OpenMap for DiskMaps {
     }
 
     fn open_index(&self, dir: &Path) -> io::Result<Arc<dyn Map>> {
+        create_private(dir)?;
         let database = Database::builder(dir)
             .cache_size(limits::INDEX_CACHE_BYTES)
             .max_journaling_size(JOURNAL_BYTES_MAX)

@@ -3,7 +3,7 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::thread;
@@ -32,7 +32,8 @@ const PROBE_EVERY_BYTES: usize = 128 * 1024;
 #[cfg(target_os = "linux")]
 const READ_AHEAD_STEP_BYTES: u64 = 256 * 1024;
 
-/// The real file system. When file descriptors are exhausted, it waits for one to become free.
+/// The real file system. Only the process's user can read what it creates. When file descriptors are
+/// exhausted, it waits for one to become free.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsDisk;
 
@@ -56,7 +57,7 @@ fn open<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 impl Disk for OsDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
-        options.read(true).write(open != Open::Read).create_new(open == Open::Create);
+        options.read(true).write(open != Open::Read).create_new(open == Open::Create).mode(0o600);
         let file = OsFile(self::open(|| options.open(path))?);
         // Turn off the kernel's read-ahead, whose traffic no throttle sees. Every handle needs that:
         // once any read has started it, it continues for all readers of the file.
@@ -82,7 +83,7 @@ impl Disk for OsDisk {
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        fs::create_dir(dir)
+        fs::DirBuilder::new().mode(0o700).create(dir)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -72,6 +72,16 @@ struct Scan {
     bad_padding: Vec<Range<u64>>,
 }
 
+impl Log {
+    /// Returns the first index of the active segment if its file does not exist. The log may be
+    /// replacing it, so confirm the loss with a [`Scrub`]. Blocks.
+    #[must_use]
+    pub fn missing_active_segment(&self) -> Option<LogIndex> {
+        let segment = Arc::clone(self.state().last());
+        matches!(self.env.disk.exists(&segment.path), Ok(false)).then(|| segment.first_index())
+    }
+}
+
 impl Scrub {
     /// Starts a scrub of the whole log.
     #[must_use]

@@ -1,7 +1,9 @@
 //! Builds the library's client, and builds it again when the credentials change. These calls block.
 
-use std::fmt;
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -49,6 +51,18 @@ impl Client {
         Ok((store, Path::from(format!("{prefix}/{name}"))))
     }
 
+    /// In a directory, keeps other users from reading the object `name`, which is about to be written.
+    /// The directory itself is the operator's, so this restricts the cluster's folder in it.
+    pub(super) fn make_private(&self, name: &str) -> Result<(), String> {
+        let (Address::Directory(root), Some((folder, _))) =
+            (self.config.address()?, name.split_once('/'))
+        else {
+            return Ok(());
+        };
+        make_private(root, folder)
+            .map_err(|err| format!("cannot create {}: {err}", root.join(folder).display()))
+    }
+
     /// In a directory, a killed broker leaves the file `NAME#1`, which the library never lists. A file
     /// that cannot be removed now is tried again with the next listing.
     pub(super) fn remove_unfinished_uploads(&self, folder: &str) {
@@ -69,6 +83,25 @@ impl Client {
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.config.url)
+    }
+}
+
+/// Creates `folder` in `root` for this user alone, or restricts it if it exists.
+fn make_private(root: &std::path::Path, folder: &str) -> io::Result<()> {
+    let path = root.join(folder);
+    match DirBuilder::new().mode(0o700).create(&path) {
+        Ok(()) => return fs::File::open(root)?.sync_all(),
+        Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}
+        Err(err) => return Err(err),
+    }
+    let mode = fs::metadata(&path)?.permissions().mode();
+    if mode & 0o077 == 0 {
+        return Ok(());
+    }
+    match fs::set_permissions(&path, Permissions::from_mode(mode & !0o077)) {
+        // The folder belongs to another user, who has chosen to share it with this broker.
+        Err(err) if err.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        restricted => restricted,
     }
 }
 
