@@ -23,6 +23,28 @@ tests:
         alertname: TidelogConsumerLag
         exp_alerts: []
 
+  # Two replicas of one partition wait for broker 3. Another partition's wait ends within a minute.
+  - interval: 15s
+    input_series:
+      - series: 'tidelog_replica_waiting{job="tidelog",instance="a:8071",raft_group="orders/0",awaited_broker="3"}'
+        values: "1x8 stale"
+      - series: 'tidelog_replica_waiting{job="tidelog",instance="b:8071",raft_group="orders/0",awaited_broker="3"}'
+        values: "1x8 stale"
+      - series: 'tidelog_replica_waiting{job="tidelog",instance="a:8071",raft_group="orders/1",awaited_broker="2"}'
+        values: "1 1 stale"
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: TidelogPartitionWaitsForBroker
+        exp_alerts:
+          - exp_labels: {severity: page, job: tidelog, raft_group: orders/0, awaited_broker: "3"}
+            exp_annotations:
+              summary: "orders/0 is offline, because broker 3 may hold the only copy of acked records"
+              act: "Start broker 3. If it cannot return, give those records up with tidelog cluster stop-waiting 3."
+              runbook: docs/runbook.md#a-partition-waits-for-an-absent-broker
+      - eval_time: 150s
+        alertname: TidelogPartitionWaitsForBroker
+        exp_alerts: []
+
   # Only the controller counts what depends on one rack.
   - interval: 1m
     input_series:

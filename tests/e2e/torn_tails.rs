@@ -69,7 +69,7 @@ async fn a_damaged_journal_frame_stalls_only_its_partition_and_health_says_so() 
     for id in [corrupted, stale] {
         stage.cluster.broker_mut(id).start().unwrap();
     }
-    let expected = format!("1 Raft group with a torn tail waits for broker {holder}");
+    let expected = format!("{TOPIC}/0 waits for broker {holder}");
     for id in [corrupted, stale] {
         let address = stage.cluster.broker(id).ports().client_address();
         let health = || run(&["cluster", "health", "-b", &address]);
@@ -93,6 +93,101 @@ async fn a_damaged_journal_frame_stalls_only_its_partition_and_health_says_so() 
     let read = run(&["consume", TOPIC, "-p", "0", "--until", "end", "-b", &bootstrap]).succeeded();
     assert_eq!(read.stdout.lines().collect::<Vec<_>>(), ["first", ACKED, "last"]);
     assert_eq!(client.admin().health().await.unwrap().awaited_brokers, []);
+}
+
+/// Starts the two brokers that lack [`ACKED`], and returns the third once health names it.
+async fn lose_the_holder(stage: &mut Stage) -> u32 {
+    loop {
+        let client = stage.client().await;
+        let producer = client.producer().build().await.unwrap();
+        let send = |value| producer.send(Record::to(TOPIC).partition(PartitionId(0)).value(value));
+        send("first").await.unwrap();
+        let corrupted = leader(&client, 0).await;
+        let stale = corrupted % 3 + 1;
+        let holder = stale % 3 + 1;
+        stage.cluster.broker_mut(stale).kill().unwrap();
+        send(ACKED).await.unwrap();
+        stage.cluster.kill_many(&[corrupted, holder]).unwrap();
+        let data = stage.cluster.broker(corrupted).data_dir().to_owned();
+        flip_a_bit_of(ACKED, "log", &data);
+        for id in [corrupted, stale] {
+            stage.cluster.broker_mut(id).start().unwrap();
+        }
+        let advice = format!("`tidelog cluster stop-waiting {holder}`");
+        let bootstrap = stage.cluster.bootstrap().join(",");
+        let mut text = String::new();
+        until("health names the command", async || {
+            text = run(&["cluster", "health", "-b", &bootstrap]).stdout;
+            text.contains(&advice) || text.contains("out of service")
+        })
+        .await;
+        if text.contains(&advice) {
+            assert!(text.contains(&format!("only copy of acked records of {TOPIC}/0")), "{text}");
+            return holder;
+        }
+        // Once a second the durable mark moves past the entry, and recovery then sees corruption.
+        stage.start_all().await;
+        run(&["cluster", "health", "--exit-when-healthy", "-b", &bootstrap]).succeeded();
+        run(&["topic", "delete", TOPIC, "-y", "-b", &bootstrap]).succeeded();
+        stage.create_topic().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_ends_the_wait_with_consent() {
+    let mut stage = Stage::ready().await;
+    let holder = lose_the_holder(&mut stage).await.to_string();
+    let bootstrap = stage.cluster.bootstrap().join(",");
+    let stop = ["cluster", "stop-waiting", &holder, "-b", &bootstrap];
+    run(&stop).refused(2, &[&format!("{TOPIC}/0"), "loses any acked records"]);
+
+    let ended = run(&[&stop[..], &["-y"]].concat()).succeeded();
+    assert!(ended.stdout.contains("stopped waiting"), "{ended:#?}");
+    run_with(&["produce", TOPIC, "-p", "0", "-b", &bootstrap], b"last\n").succeeded();
+    assert!(run(&stop).succeeded().stdout.contains("no Raft group waits"));
+
+    stage.start_all().await;
+    run(&["cluster", "health", "--exit-when-healthy", "-b", &bootstrap]).succeeded();
+    let read = run(&["consume", TOPIC, "-p", "0", "--until", "end", "-b", &bootstrap]).succeeded();
+    assert_eq!(read.stdout.lines().collect::<Vec<_>>(), ["first", "last"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replacing_the_awaited_broker_ends_the_wait() {
+    let mut stage = Stage::ready().await;
+    let holder = lose_the_holder(&mut stage).await;
+    fs::remove_dir_all(stage.cluster.broker(holder).data_dir()).unwrap();
+    stage.cluster.broker_mut(holder).start().unwrap();
+    let (bootstrap, holder) = (stage.cluster.bootstrap().join(","), holder.to_string());
+    until("health advises the replacement", async || {
+        run(&["cluster", "health", "-b", &bootstrap]).stdout.contains("tidelog cluster replace")
+    })
+    .await;
+    run(&["cluster", "replace", &holder, "-y", "-b", &bootstrap]).succeeded();
+    run_with(&["produce", TOPIC, "-p", "0", "-b", &bootstrap], b"last\n").succeeded();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_wait_of_the_metadata_ends_without_a_quorum() {
+    let mut stage = Stage::ready().await;
+    stage.cluster.kill_all().unwrap();
+    for id in [1, 2] {
+        // Recovery leaves this marker when it discards a write.
+        fs::write(stage.cluster.broker(id).data_dir().join("metadata/torn"), "").unwrap();
+        stage.cluster.broker_mut(id).start().unwrap();
+    }
+    let bootstrap = stage.cluster.bootstrap().join(",");
+    until("the metadata waits", async || {
+        run(&["cluster", "health", "-b", &bootstrap]).stdout.contains("metadata waits for broker 3")
+    })
+    .await;
+    let metrics = stage.cluster.broker(1).scraper();
+    until("the metric shows the wait", async || {
+        metrics.metrics().await.is_ok_and(|all| all.get("tidelog_replica_waiting") == Some(&1.0))
+    })
+    .await;
+    run(&["cluster", "stop-waiting", "3", "-y", "-b", &bootstrap]).succeeded();
+    run(&["topic", "delete", TOPIC, "-y", "-b", &bootstrap]).succeeded();
 }
 
 /// Flips one bit of `value` in the file with this extension that holds it.

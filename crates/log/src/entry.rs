@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use tidelog_types::batch::{BatchKind, Info};
 use tidelog_types::{LogIndex, LogPosition, Offset, Term, Timestamp};
 
-use crate::envelope::Part;
+use crate::envelope::{self, Part};
 use crate::error::Error;
 use crate::log_tail::LogTail;
 use crate::segment::SegmentSlice;
@@ -69,6 +69,15 @@ pub struct NewEntry {
     /// The size and CRC that each batch in `body` had before compaction. It is set only if the
     /// entry was compacted, for example by the replica that sent it.
     pub original: Option<SmallVec<[Part; 1]>>,
+}
+
+impl NewEntry {
+    /// The bytes that the entry takes in a segment. A compacted entry once took more.
+    #[must_use]
+    pub fn stored_bytes(&self) -> u64 {
+        let parts: usize = self.body.iter().map(|part| envelope::PART_BYTES + part.len()).sum();
+        ((envelope::ENVELOPE_BYTES_MIN + parts) as u64).next_multiple_of(envelope::ALIGN)
+    }
 }
 
 /// The header of a log entry: everything except its body. The header is computed only from the log

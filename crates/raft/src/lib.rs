@@ -87,7 +87,7 @@
 //!   the leader's whole log ([`Node::repair`]). So is a replica that acked before fsync and then
 //!   lost power.
 //! - A replica that may have lost acked entries, for example with a torn tail, doesn't vote for a
-//!   candidate that lacks them.
+//!   candidate that lacks them. It waits for absent voters without a timeout ([`Node::waits`]).
 //! - If a majority is lost permanently, an operator can continue from one replica
 //!   ([`Node::recover`]), which may lose acked records.
 //!
@@ -175,7 +175,6 @@ pub use replica::commands::CommandError;
 pub use replica::leadership::{Leadership, Role};
 pub use replica::reconfigure::{MemberError, MemberStep, Target};
 pub use replica::status::RaftStatus;
-pub use replica::torn_tail::TornTailWait;
 pub use replica::transfer::TransferError;
 pub use signals::Signals;
 pub use sources::with_sources;

@@ -138,11 +138,13 @@ pub enum Canary {
     MovesWithoutRoom,
     /// A producer that its partition does not know may start at any sequence, as in Kafka.
     UnknownProducerAccepted,
+    /// A replica that discarded a torn tail stops waiting for absent voters after a timeout.
+    TornTailTimesOut,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 61] = [
+    pub const ALL: [Self; 62] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -204,6 +206,7 @@ impl Canary {
         Self::CopyNotReserved,
         Self::MovesWithoutRoom,
         Self::UnknownProducerAccepted,
+        Self::TornTailTimesOut,
     ];
 
     /// Finds a bug by name, ignoring case.

@@ -97,6 +97,7 @@ CASES = {
     "AdminService.TrimPartitions": unknown_topic({"items": [TOPIC]}, Code.OK),
     "AdminService.UnsafeRecover": invalid({"broker_id": 9, "validate_only": True}),
     "BrokerAdminService.ReplaceBroker": invalid({"broker_id": 9}),
+    "BrokerAdminService.StopWaiting": invalid({"broker_id": 9}),
     "CauseService.TraceEvent": Case({"id": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND"),
     "GroupService.CommitOffsets": NO_GROUP_ID,
     "GroupService.DeleteGroup": UNKNOWN_GROUP,

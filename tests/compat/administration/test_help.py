@@ -30,6 +30,7 @@ ON_FIVE_BROKERS = [
     *["topic delete", "topic restore"],
     *["cluster info", "cluster health", "cluster brokers", "cluster config", "cluster rebalance"],
     *["cluster log-level", "cluster finalize-upgrade", "cluster can-stop", "cluster pre-stop"],
+    "cluster stop-waiting",
     *["cluster drain", "cluster remove", "cluster resize", "cluster replace", "cluster export"],
 ]
 ON_A_NEW_CLUSTER = ["cluster restore"]

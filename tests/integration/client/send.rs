@@ -30,6 +30,7 @@ fn admin_calls_are_send(admin: &Admin, topic: &TopicName) {
         admin.cancel_drain(any()),
         admin.remove_broker(any()),
         admin.replace_broker(any()),
+        admin.stop_waiting(any()),
         admin.rebalance(),
         admin.move_partitions(any::<Vec<PartitionMove>>()),
         admin.transfer_leaders(any::<Vec<(TopicPartition, Option<BrokerId>)>>()),

@@ -381,6 +381,17 @@ impl Cluster {
         self.running.insert(id, Running { node, partition, server });
     }
 
+    /// Restarts a node whose replica is quarantined, and repairs it while `operator` runs.
+    pub(crate) async fn restart_with_operator(
+        &mut self,
+        id: NodeId,
+        operator: impl AsyncFnOnce(&Node),
+    ) {
+        let (node, server) = self.open_node(id).await;
+        let ((_, partition), ()) = tokio::join!(self.repair(&node), operator(&node));
+        self.running.insert(id, Running { node, partition, server });
+    }
+
     /// Restarts a node, and repairs its replica if it is quarantined.
     pub(crate) async fn restart_or_repair(&mut self, id: NodeId) {
         let (node, server) = self.open_node(id).await;

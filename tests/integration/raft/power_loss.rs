@@ -1,5 +1,6 @@
 //! Power loss in partitions that ack before fsync: what survives and what may be lost.
 
+use tidelog_raft::Node;
 use tidelog_types::{NodeId, Offset, Term};
 
 use crate::cluster::{Cluster, until};
@@ -145,6 +146,43 @@ async fn a_replaced_voter_is_not_asked_for_its_log_after_a_power_loss() {
     cluster.restart_powerless(&ids).await;
     produce(&cluster, last..last + 2).await;
     all_hold(&cluster, last + 2).await;
+}
+
+/// The third machine does not return, and may have the only copy of the last records.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_ends_the_wait_for_a_machine_that_does_not_return() {
+    let mut cluster = Cluster::replicated().await;
+    let last = runs_ahead(&cluster).await;
+    all_hold(&cluster, last).await;
+    let absent = cluster.leader().await;
+    let powerless = cluster.ids().into_iter().find(|id| *id != absent).unwrap();
+    cluster.cut_power(powerless).await;
+    cluster.kill(absent).await;
+    let group = cluster.group;
+    let operator = async |node: &Node| {
+        let is_waiting = || node.waits().get(&group).is_some_and(|all| all.iter().eq([&absent]));
+        until("the replica waits", is_waiting).await;
+        node.stop_waiting_for(absent.broker);
+    };
+    cluster.restart_with_operator(powerless, operator).await;
+    assert!(cluster.running[&powerless].node.waits().is_empty());
+    produce(&cluster, last..last + 2).await;
+    all_hold(&cluster, last + 2).await;
+}
+
+/// The leader has everything that its follower acked, so the third replica cannot have more.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_catches_up_from_its_leader_while_the_third_machine_is_down() {
+    let mut cluster = Cluster::replicated().await;
+    let last = runs_ahead(&cluster).await;
+    let leader = cluster.leader().await;
+    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+    cluster.kill(others[0]).await;
+    produce(&cluster, last..last + 3).await;
+    cluster.cut_power(others[1]).await;
+    cluster.restart_damaged(others[1]).await;
+    produce(&cluster, last + 3..last + 5).await;
+    all_hold(&cluster, last + 5).await;
 }
 
 /// Two machines never return from the power loss. The third one's records must still be

@@ -1,7 +1,10 @@
 //! A replica that discarded an acked entry as a torn tail must not help a stale replica to lead.
 
+use std::collections::BTreeSet;
+use std::io::IoSlice;
 use std::time::Duration;
 
+use tidelog_log::disk::{Disk, Open, read_all};
 use tidelog_log::dump;
 use tidelog_raft::Role;
 use tidelog_types::{NodeId, Offset};
@@ -9,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{Cluster, Timings, until};
 
-/// Longer than an election takes in these tests, and shorter than the bound of the wait.
+/// Longer than an election takes in these tests.
 const ELECTION_TIME: Duration = Duration::from_secs(4);
 
 /// The roles in the fault: the leader and one follower acked "second", and the third node lacks it.
@@ -46,6 +49,30 @@ async fn corrupt_last_write() -> (Cluster, Roles) {
     }
 }
 
+/// The voters that the node's replica waits for.
+fn awaited(cluster: &Cluster, id: NodeId) -> Vec<NodeId> {
+    Vec::from_iter(cluster.running[&id].node.waits().remove(&cluster.group).unwrap_or_default())
+}
+
+/// Starts the two nodes that lack "second", and waits until they wait for the third.
+async fn wait_for_the_holder() -> (Cluster, Roles) {
+    let (mut cluster, roles) = corrupt_last_write().await;
+    cluster.restart(roles.stale).await;
+    until("the replica waits", || awaited(&cluster, roles.corrupted) == [roles.holder]).await;
+    (cluster, roles)
+}
+
+/// Leaves the start of one more write on the disk of a node that is down.
+fn tear_a_write(cluster: &Cluster, id: NodeId) {
+    let disk = cluster.worlds[&id].sim.clone().unwrap();
+    let path = log_dir(cluster, id).join(format!("{:020}.log", 0));
+    let entries = dump::segment(&disk, &path).unwrap().filter_map(|entry| entry.ok()?.ok());
+    let last = entries.last().unwrap();
+    let file = disk.open(&path, Open::Write).unwrap();
+    file.write_at(&[IoSlice::new(&[0xa5; 100])], last.position + last.bytes).unwrap();
+    file.sync_all().unwrap();
+}
+
 fn log_dir(cluster: &Cluster, id: NodeId) -> std::path::PathBuf {
     cluster.data(id).join(cluster.group.to_string())
 }
@@ -74,17 +101,12 @@ async fn an_acked_record_survives_a_torn_tail_and_a_second_restart() {
 /// By default, openraft lets a former leader campaign as soon as it starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_leader_with_a_torn_tail_waits_instead_of_campaigning() {
-    let (mut cluster, roles) = corrupt_last_write().await;
-    cluster.restart(roles.stale).await;
-    let status = || cluster.partition(roles.corrupted).raft_status();
-    let is_waiting = || status().torn_tail_wait.is_some_and(|wait| wait.absent == [roles.holder]);
-    until("the replica waits for the third node", is_waiting).await;
-    assert_eq!(status().leadership.role, Role::Follower);
+    let (mut cluster, roles) = wait_for_the_holder().await;
+    assert_eq!(cluster.partition(roles.corrupted).raft_status().leadership.role, Role::Follower);
 
     cluster.restart(roles.holder).await;
     cluster.leader().await;
-    let partition = cluster.partition(roles.corrupted);
-    until("the wait is over", || partition.raft_status().torn_tail_wait.is_none()).await;
+    until("the wait is over", || awaited(&cluster, roles.corrupted).is_empty()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,11 +117,149 @@ async fn the_holder_is_elected_without_the_stale_replica() {
     assert_eq!(cluster.read(roles.corrupted, Offset(3)).await, ["first", "second", "third"]);
 }
 
+/// The discarded bytes have room for one more entry, which only the absent node may have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_torn_tail_does_not_block_the_partition_when_a_broker_never_returns() {
-    let (mut cluster, roles) = corrupt_last_write().await;
-    cluster.restart(roles.stale).await;
+async fn a_replica_that_has_only_part_of_the_discarded_write_does_not_end_the_wait() {
+    let mut cluster = Cluster::simulated(3, Timings::Usual).await;
+    cluster.produce(0, &["first".to_owned()]).await;
+    let torn = cluster.leader().await;
+    let others = Vec::from_iter(&cluster.ids() - &BTreeSet::from([torn]));
+    let (partial, holder) = (others[0], others[1]);
+    let disk = cluster.worlds[&torn].sim.clone().unwrap();
+    let votes = cluster.data(torn).join("votes.log");
+    let earlier_votes = read_all(&disk, &votes).unwrap();
+    cluster.produce(1, &["second".to_owned()]).await;
+    cluster.read(partial, Offset(2)).await;
+    cluster.kill(partial).await;
+    cluster.produce(2, &["third".to_owned()]).await;
+    cluster.kill(torn).await;
+    cluster.kill(holder).await;
+    // Neither `votes.log` nor a valid entry shows that the last two entries were synced.
+    disk.remove_file(&votes).unwrap();
+    disk.open(&votes, Open::Create).unwrap().write_at(&[IoSlice::new(&earlier_votes)], 0).unwrap();
+    let file = log_dir(&cluster, torn).join(format!("{:020}.log", 0));
+    let entries = dump::segment(&disk, &file).unwrap().filter_map(|entry| entry.ok()?.ok());
+    for entry in Vec::from_iter(entries).iter().rev().take(2) {
+        disk.flip(&file, entry.position * 8).unwrap();
+    }
+    for id in [torn, partial] {
+        cluster.restart(id).await;
+    }
     assert_eq!(timeout(ELECTION_TIME, cluster.leader()).await.ok(), None);
+    cluster.restart(holder).await;
+    assert_eq!(cluster.read(torn, Offset(3)).await, ["first", "second", "third"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_operator_ends_the_wait_for_a_broker_that_does_not_return() {
+    let (cluster, roles) = wait_for_the_holder().await;
+    let node = &cluster.running[&roles.corrupted].node;
+    node.stop_waiting_for(roles.stale.broker);
+    // This is ten times the maximum election timeout.
+    assert_eq!(timeout(Duration::from_secs(15), cluster.leader()).await.ok(), None);
+
+    node.stop_waiting_for(roles.holder.broker);
     assert_eq!(cluster.produce(1, &["another".to_owned()]).await, Offset(1));
     until("the marker is removed", || !has_marker(&cluster, roles.corrupted)).await;
+    assert_eq!(awaited(&cluster, roles.corrupted), []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removing_the_absent_broker_ends_the_wait() {
+    let (cluster, Roles { corrupted, holder, .. }) = wait_for_the_holder().await;
+    cluster.running[&corrupted].node.set_removed(Box::new(move |node| node == holder));
+    assert_eq!(cluster.produce(1, &["another".to_owned()]).await, Offset(1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_power_loss_of_all_three_with_torn_writes_needs_no_operator() {
+    let mut cluster = Cluster::simulated(3, Timings::Usual).await;
+    cluster.produce(0, &["first".to_owned()]).await;
+    let ids = Vec::from_iter(cluster.ids());
+    for id in &ids {
+        cluster.cut_power(*id).await;
+        tear_a_write(&cluster, *id);
+    }
+    for id in &ids[..2] {
+        cluster.restart(*id).await;
+        assert!(has_marker(&cluster, *id));
+    }
+    until("both wait", || ids[..2].iter().all(|id| awaited(&cluster, *id) == [ids[2]])).await;
+
+    cluster.restart(ids[2]).await;
+    assert_eq!(cluster.produce(1, &["second".to_owned()]).await, Offset(1));
+    for id in ids {
+        assert_eq!(cluster.read(id, Offset(2)).await, ["first", "second"], "on {id}");
+        until("the marker is removed", || !has_marker(&cluster, id)).await;
+    }
+}
+
+/// The two replicas with torn tails wait for the third. It must not wait for them to elect a leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn torn_tails_and_a_replica_that_must_catch_up_do_not_wait_for_each_other() {
+    let mut cluster = Cluster::replicated().await;
+    cluster.produce(0, &["first".to_owned()]).await;
+    let ids = Vec::from_iter(cluster.ids());
+    for id in &ids {
+        cluster.read(*id, Offset(1)).await;
+    }
+    for id in &ids[..2] {
+        cluster.kill(*id).await;
+        tear_a_write(&cluster, *id);
+    }
+    cluster.cut_power(ids[2]).await;
+    for id in &ids[..2] {
+        cluster.restart(*id).await;
+        assert!(has_marker(&cluster, *id));
+    }
+    cluster.restart_or_repair(ids[2]).await;
+    assert_eq!(cluster.produce(1, &["second".to_owned()]).await, Offset(1));
+}
+
+/// Two of four voters are no majority, so the absent one cannot have helped to commit the torn write.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_cannot_have_been_committed_causes_no_wait() {
+    let mut cluster = Cluster::simulated(4, Timings::Usual).await;
+    cluster.produce(0, &["first".to_owned()]).await;
+    let leader = cluster.leader().await;
+    let absent = *(&cluster.ids() - &BTreeSet::from([leader])).first().unwrap();
+    cluster.kill(absent).await;
+    cluster.cut_power(leader).await;
+    tear_a_write(&cluster, leader);
+    cluster.restart(leader).await;
+    assert_eq!(cluster.produce(1, &["second".to_owned()]).await, Offset(1));
+}
+
+/// The broker that returns has already applied the record that the operator gave up.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_returns_after_it_was_given_up_adopts_the_new_log() {
+    let mut cluster = Cluster::simulated(3, Timings::Usual).await;
+    cluster.produce(0, &["first".to_owned()]).await;
+    let holder = cluster.leader().await;
+    let others = Vec::from_iter(&cluster.ids() - &BTreeSet::from([holder]));
+    let (torn, stale) = (others[0], others[1]);
+    cluster.read(torn, Offset(1)).await;
+    cluster.kill(stale).await;
+    let before = cluster.worlds[&torn].sim.as_ref().unwrap().image();
+    cluster.produce(1, &["second".to_owned()]).await;
+    cluster.kill(torn).await;
+    cluster.stop_and_cut_power(holder).await;
+    cluster.worlds[&torn].sim.as_ref().unwrap().load(before);
+    tear_a_write(&cluster, torn);
+    for id in others {
+        cluster.restart(id).await;
+    }
+    until("the replica waits", || awaited(&cluster, torn) == [holder]).await;
+    cluster.running[&torn].node.stop_waiting_for(holder.broker);
+    assert_eq!(cluster.produce(1, &["another".to_owned()]).await, Offset(1));
+
+    cluster.restart(holder).await;
+    let mut requests = cluster.running[&holder].node.quarantine_requests().unwrap();
+    timeout(Duration::from_secs(60), requests.recv()).await.unwrap().unwrap();
+    cluster.quarantine(holder).await;
+    let kept = log_dir(&cluster, holder).join(format!("{:020}.rotten", 0));
+    let kept = read_all(&*cluster.worlds[&holder].disk, &kept).unwrap();
+    assert!(kept.windows(6).any(|bytes| bytes == b"second"));
+    assert_eq!(cluster.produce(2, &["last".to_owned()]).await, Offset(2));
+    assert_eq!(cluster.read(holder, Offset(3)).await, ["first", "another", "last"]);
 }

@@ -60,7 +60,7 @@ pub struct Health {
     pub leaderless: Vec<TopicPartition>,
     /// The number of partitions that cannot take a write.
     pub leaderless_count: u32,
-    /// The brokers that some of those partitions wait for after a torn tail.
+    /// The brokers that some of those partitions wait for.
     pub awaited_brokers: Vec<AwaitedBroker>,
     /// One line for each queue partition that has set records aside, or has recently dropped or
     /// misplaced some. They don't affect the status.
@@ -86,16 +86,17 @@ pub struct Health {
 }
 
 /// A broker that some Raft groups wait for before they elect a leader. In each of them, another
-/// replica has discarded an incomplete write (a torn tail), and this broker may hold the only copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// replica may have lost acked records, and this broker may hold the only copy. The wait has no
+/// timeout, but [`Admin::stop_waiting`](super::Admin::stop_waiting) ends it.
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AwaitedBroker {
     /// The broker.
     pub broker: BrokerId,
     /// The number of Raft groups that wait for it: partitions, and possibly the metadata.
     pub raft_groups: u32,
-    /// The time until the last of these waits times out.
-    pub remaining: Duration,
+    /// The names of the first ten, such as `orders/0` or `metadata`.
+    pub names: Vec<String>,
 }
 
 /// A pair of brokers that can connect in only one direction: broker `from` cannot connect to broker
@@ -190,7 +191,7 @@ impl From<v1::AwaitedBroker> for AwaitedBroker {
         Self {
             broker: BrokerId(awaited.broker_id),
             raft_groups: awaited.raft_groups,
-            remaining: Duration::from_millis(awaited.remaining_ms),
+            names: awaited.names,
         }
     }
 }

@@ -30,6 +30,7 @@ mod topic_description;
 mod topics;
 mod transactions;
 mod trim;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -79,6 +79,8 @@ pub(crate) async fn follow(
         let machine = Arc::clone(&changes.borrow_and_update());
         check_level_not_newer(&machine, handshake.levels(), cluster.me.broker)?;
         cluster.node.set_addresses(cluster.internal_addresses());
+        let latest = Arc::clone(&machine);
+        cluster.node.set_removed(Box::new(move |node| latest.has_removed(node)));
         let known = cluster.internal_addresses();
         cluster.peers.retain(|address| known.values().any(|one| one == address));
         if machine.cluster().is_some() && forming {

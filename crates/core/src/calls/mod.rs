@@ -160,6 +160,8 @@ calls! {
     remove_broker(RemoveBrokerRequest) -> RemoveBrokerResponse = Self::handle_remove_broker, Admin;
     /// Admits a broker that has lost its disk.
     replace_broker(ReplaceBrokerRequest) -> ReplaceBrokerResponse = Self::handle_replace_broker, Admin;
+    /// Ends all waits for an absent broker. This can lose data.
+    stop_waiting(StopWaitingRequest) -> StopWaitingResponse = Self::handle_stop_waiting, Admin;
     /// Raises the cluster's feature level.
     finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse
         = Self::handle_finalize_upgrade, Admin;
@@ -321,7 +323,7 @@ calls! {
     /// Replaces a user's password.
     set_password(SetPasswordRequest) -> SetPasswordResponse = Self::handle_set_password, Admin;
     /// Deletes a user with its tokens, ACLs and quotas.
-    delete_user(DeleteUserRequest) -> DeleteUserResponse = Self::handle_delete_user, Admin;
+    delete_user(DeleteUserRequest) -> DeleteUserResponse = crate::queues::calls::handover::delete_user, Admin;
     /// Lists the users.
     list_users(ListUsersRequest) -> ListUsersResponse = Self::handle_list_users, Admin;
     /// Creates an API token.

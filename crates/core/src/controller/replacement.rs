@@ -23,6 +23,7 @@ use crate::cluster::Cluster;
 use crate::cluster::propose::execute;
 use crate::endpoint::Endpoint;
 use crate::identity::FIRST_INCARNATION;
+use crate::replicas::availability::Availability;
 use crate::replicas::quorums;
 use crate::request::unknown_broker;
 use crate::{Core, invalid};
@@ -71,6 +72,14 @@ pub(crate) enum LostPartitions {
     Abandon,
 }
 
+/// Who has approved a replacement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Approval {
+    /// `replicas.auto_replace`, which must not give up records: the disk may only have failed to mount.
+    Automatic,
+    Operator(LostPartitions),
+}
+
 /// Answers an empty broker.
 pub(crate) async fn request(
     core: &Core,
@@ -93,7 +102,7 @@ pub(crate) async fn request(
         // Another machine with a duplicate id must not take over while the real broker restarts.
         Err(invalid(format!("an operator must approve it, because it was at {address} before")))
     } else {
-        admit(core, cluster, applicant, LostPartitions::Refuse).await
+        admit(core, cluster, applicant, Approval::Automatic).await
     };
     Ok(match admitted {
         Ok(Incarnation(incarnation)) => {
@@ -127,7 +136,7 @@ pub(crate) async fn approve(
         }
     };
     if let Ok(applicant) = timeout(NEXT_REQUEST_TIMEOUT, next).await {
-        return admit(core, cluster, applicant, lost).await;
+        return admit(core, cluster, applicant, Approval::Operator(lost)).await;
     }
     // The broker stops asking once an earlier approval has admitted it.
     if let Some(incarnation) = running_replacement(cluster, &registered(cluster, broker)?) {
@@ -152,14 +161,14 @@ async fn admit(
     core: &Core,
     cluster: &Cluster,
     Applicant { broker, token }: Applicant,
-    lost: LostPartitions,
+    approval: Approval,
 ) -> Result<Incarnation, Error> {
     let old = registered(cluster, broker)?;
     if old.was_admitted_with(token) {
         return Ok(old.incarnation);
     }
     check_not_running(cluster, &old)?;
-    check_quorums(core, cluster, broker, lost).await?;
+    check_quorums(core, cluster, broker, approval).await?;
     let _admission = core.replacements.admission.lock().await;
     let known = registered(cluster, broker)?;
     if known.incarnation == old.incarnation {
@@ -186,9 +195,15 @@ async fn check_quorums(
     core: &Core,
     cluster: &Cluster,
     broker: BrokerId,
-    lost: LostPartitions,
+    approval: Approval,
 ) -> Result<(), Error> {
     let mut risks = quorums::risks_without(cluster, broker).await;
+    if approval != Approval::Automatic && !risks.is_empty() {
+        // A Raft group that waits only for this broker has a majority, and the admission ends its wait.
+        let availability = Availability::survey(core, cluster).await;
+        let waits = availability.waits().filter(|(_, absent)| absent.iter().eq([&broker]));
+        waits.for_each(|(group, _)| drop(risks.remove(&group)));
+    }
     let (machine, live) = (cluster.machine(), cluster.node.live());
     let is_gone = |node: &NodeId| {
         machine.has_removed(*node)
@@ -208,7 +223,10 @@ async fn check_quorums(
             first_of(&machine, *group, risks.len())
         )));
     }
-    match without_replica.first().filter(|_| lost == LostPartitions::Refuse) {
+    match without_replica
+        .first()
+        .filter(|_| approval != Approval::Operator(LostPartitions::Abandon))
+    {
         None => Ok(()),
         Some(group) => Err(invalid(format!(
             "cannot replace broker {broker}: no other broker has a replica of {}. Restore the \

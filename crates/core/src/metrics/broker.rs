@@ -63,6 +63,13 @@ pub(super) fn show_node(page: &mut Page, core: &Core, cluster: &Cluster) {
     page.one(&m::LEADER_CHANGES, core.counters.leader_changes.value());
     page.one(&m::HANDED_BACK, core.counters.leadership_transfers.value());
 
+    let (machine, waits) = (cluster.machine(), cluster.node.waits());
+    let waits = waits.iter().flat_map(|(group, absent)| {
+        absent.iter().map(|node| [machine.partition_name(*group), node.broker.to_string()])
+    });
+    let waits = Vec::from_iter(waits.take(limits::HEALTH_PARTITIONS_MAX));
+    page.many(&m::REPLICA_WAITING, waits.iter().map(|[group, broker]| ([&**group, &**broker], 1)));
+
     let stats = cluster.node.stats();
     page.one(&m::GROUPS, stats.groups);
     page.one(&m::GROUPS_ASLEEP, stats.groups_asleep);

@@ -101,7 +101,7 @@ families! {
         QUEUE_TRIMMED: Counter "tidelog_queue_trimmed_records_total" [], "Unfinished records that retention, a trim or compaction has deleted.";
         QUEUE_DROPPED: Counter "tidelog_queue_dropped_records_total" ["reason"], "Records that queues have given up on this broker's partitions, without an ack or a dead letter.";
         QUEUE_UNROUTABLE: Counter "tidelog_queue_unroutable_messages_total" [], "AMQP messages that this broker could route to no queue.";
-        QUEUE_MISSED: Counter "tidelog_queue_missed_messages_total" [], "Copies of messages and dead letters that this broker did not write, because the route to their queue was suspended.";
+        QUEUE_MISSED: Counter "tidelog_queue_missed_messages_total" [], "Copies of messages that this broker did not write, because the route to their queue was suspended. Their publishes failed.";
         QUEUE_MISSED_BY_QUEUE: Gauge "tidelog_queue_missed_messages" ["queue_namespace", "queue"], "The same for each queue, since this broker started. A queue appears with its first miss.";
         QUEUE_CONSUMERS: Gauge "tidelog_queue_consumers" [], "AMQP consumers and Work streams that are connected to this broker.";
     }
@@ -155,6 +155,7 @@ families! {
         UNDER_REPLICATED: Gauge "tidelog_partitions_under_replicated" [], "Partitions led by this broker that have an unreachable or lagging replica.";
         RACK_DEPENDENT: Gauge "tidelog_rack_dependent_raft_groups" [], "Partitions, coordinators and the metadata, if they would lose their majority with one rack. Only the controller counts them, and only in a cluster with several racks.";
         LEADERLESS: Gauge "tidelog_partitions_leaderless" [], "Replicas on this broker that know of no live leader, or that lead without a quorum. Their partitions cannot be written or read.";
+        REPLICA_WAITING: Gauge "tidelog_replica_waiting" ["raft_group", "awaited_broker"], "1 while a replica on this broker blocks the election of a leader, because an absent broker may hold the only copy of acked records. Shows at most 1,000 waits.";
         LOG_BYTES: Gauge "tidelog_log_bytes" [], "Bytes of all replicas on disk.";
         UNSHOWN: Gauge "tidelog_replicas_unshown" [], "Replicas omitted from the per-partition metrics because the broker hosts more replicas than it reports on (docs/limits.md).";
         PARTITION_HIGH_WATERMARK: Gauge "tidelog_partition_high_watermark" ["topic", "partition"], "The offset after the last committed record, reported by the leader. Its rate of increase is the number of records produced per second.";

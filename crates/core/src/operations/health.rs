@@ -130,7 +130,7 @@ impl Problems {
         self.offline.retain(|group| !availability.is_writable(*group, leader(*group)));
         let queue_warnings = availability.queue_warnings.clone();
         Self {
-            awaited: availability.awaited_brokers(),
+            awaited: availability.awaited_brokers(|group| cluster.machine().partition_name(group)),
             queue_warnings,
             mirror_warnings: availability.mirror_warnings.clone(),
             remote_warnings: availability.remote_warnings.clone(),
@@ -271,12 +271,15 @@ fn summarize_links(links: &[OneWayLink]) -> String {
     }
 }
 
-/// The part of the summary that names the brokers that replicas wait for after a torn tail.
+/// The part of the summary that names the absent brokers that Raft groups wait for.
 fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
-    let describe = |AwaitedBroker { broker_id, raft_groups, .. }: &AwaitedBroker| match raft_groups
-    {
-        1 => format!("; 1 Raft group with a torn tail waits for broker {broker_id}"),
-        _ => format!("; {raft_groups} Raft groups with a torn tail wait for broker {broker_id}"),
+    let describe = |AwaitedBroker { broker_id, raft_groups, names }: &AwaitedBroker| {
+        let first = names.first().map_or("", String::as_str);
+        let waiting = match raft_groups {
+            1 => format!("{first} waits"),
+            _ => format!("{first} and {} more wait", raft_groups - 1),
+        };
+        format!("; {waiting} for broker {broker_id}")
     };
     awaited.iter().map(describe).collect()
 }

@@ -16,3 +16,4 @@ mod replication_factor;
 mod settings;
 mod stop;
 pub(crate) mod stop_reservation;
+mod waits;

@@ -9,14 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tidelog_proto::v1::{
-    AwaitedBroker, ReportAvailabilityRequest, ReportAvailabilityResponse, TornTailWait,
+    AwaitedBroker, ElectionWait, ReportAvailabilityRequest, ReportAvailabilityResponse,
 };
-use tidelog_raft::RaftStatus;
 use tidelog_types::{BrokerId, RaftGroupId};
 use tokio::task::yield_now;
 
 use crate::cluster::Cluster;
-use crate::cluster::hosted::Replica;
 use crate::{Core, mirror, queues, tiering};
 
 /// How long another broker may take to report. It is short because health checks must also work
@@ -29,13 +27,17 @@ const REPLICAS_PER_YIELD: usize = 256;
 /// The most lines about damaged replicas and waiting copies.
 const STORAGE_WARNINGS_MAX: usize = 20;
 
+/// How many of the Raft groups that wait for a broker are named.
+const WAITS_NAMED_MAX: usize = 10;
+
 /// The combined reports of several brokers.
 #[derive(Debug, Default)]
 pub(crate) struct Availability {
     writable: BTreeSet<RaftGroupId>,
     /// The live brokers that have not reported, because they are slow or run an earlier release.
     unknown: BTreeSet<BrokerId>,
-    waits: BTreeMap<RaftGroupId, TornTailWait>,
+    /// The absent brokers that the replicas of each Raft group wait for.
+    waits: BTreeMap<RaftGroupId, BTreeSet<BrokerId>>,
     /// The problems of queues, which their leaders report in the same call.
     pub(crate) queue_warnings: Vec<String>,
     pub(crate) mirror_warnings: Vec<String>,
@@ -83,8 +85,11 @@ impl Availability {
         self.remote_warnings.truncate(tiering::health::WARNINGS_MAX);
         self.mirror_warnings.extend(report.mirror_warnings);
         self.mirror_warnings.truncate(mirror::health::WARNINGS_MAX);
-        let waits = report.waits.into_iter();
-        self.waits.extend(waits.filter_map(|wait| Some((decode(&wait.group)?, wait))));
+        for wait in report.waits {
+            let Some(group) = decode(&wait.group) else { continue };
+            let absent = wait.absent_broker_ids.into_iter().map(BrokerId);
+            self.waits.entry(group).or_default().extend(absent);
+        }
     }
 
     /// Whether `group` can take a write. `leader` is its last known leader, which is trusted only
@@ -94,15 +99,27 @@ impl Availability {
         self.writable.contains(&group) || (is_presumed && !self.waits.contains_key(&group))
     }
 
-    /// The brokers that Raft groups wait for after a torn tail.
-    pub(crate) fn awaited_brokers(&self) -> Vec<AwaitedBroker> {
-        let mut awaited: BTreeMap<u32, AwaitedBroker> = BTreeMap::new();
-        for wait in self.waits.values() {
-            for &broker_id in &wait.absent_broker_ids {
-                let broker = awaited.entry(broker_id).or_default();
-                broker.broker_id = broker_id;
+    /// The Raft groups that cannot take a write because they wait, each with the absent brokers that may
+    /// hold the only copy of an acked record.
+    pub(crate) fn waits(&self) -> impl Iterator<Item = (RaftGroupId, &BTreeSet<BrokerId>)> {
+        let waits = self.waits.iter().map(|(group, absent)| (*group, absent));
+        waits.filter(|(group, _)| !self.writable.contains(group))
+    }
+
+    /// The brokers that Raft groups wait for. `name` names a Raft group.
+    pub(crate) fn awaited_brokers(
+        &self,
+        name: impl Fn(RaftGroupId) -> String,
+    ) -> Vec<AwaitedBroker> {
+        let mut awaited: BTreeMap<BrokerId, AwaitedBroker> = BTreeMap::new();
+        for (group, absent) in self.waits() {
+            for id in absent {
+                let broker = awaited.entry(*id).or_default();
+                broker.broker_id = id.0;
                 broker.raft_groups += 1;
-                broker.remaining_ms = broker.remaining_ms.max(wait.remaining_ms);
+                if broker.names.len() < WAITS_NAMED_MAX {
+                    broker.names.push(name(group));
+                }
             }
         }
         awaited.into_values().collect()
@@ -127,9 +144,13 @@ pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailability
     if cluster.metadata.is_writable() {
         report.writable_groups.push(encode(RaftGroupId::METADATA));
     }
-    report.waits.extend(wait(RaftGroupId::METADATA, cluster.metadata.raft_status()));
+    report.waits.extend(cluster.node.waits().into_iter().map(|(group, absent)| ElectionWait {
+        group: encode(group),
+        absent_broker_ids: absent.iter().map(|node| node.broker.0).collect(),
+    }));
     for replicas in cluster.hosted.all().chunks(REPLICAS_PER_YIELD) {
-        replicas.iter().for_each(|replica| add_replica(&mut report, replica));
+        let writable = replicas.iter().filter(|replica| replica.is_writable());
+        report.writable_groups.extend(writable.map(|replica| encode(replica.group)));
         yield_now().await;
     }
     report
@@ -142,23 +163,6 @@ fn storage_warnings(cluster: &Cluster) -> Vec<String> {
         None => format!("{group} on broker {broker}: {problem}"),
     };
     cluster.node.storage_problems().into_iter().take(STORAGE_WARNINGS_MAX).map(describe).collect()
-}
-
-fn add_replica(report: &mut ReportAvailabilityResponse, replica: &Replica) {
-    if replica.is_writable() {
-        report.writable_groups.push(encode(replica.group));
-    } else {
-        report.waits.extend(replica.raft_status().and_then(|status| wait(replica.group, status)));
-    }
-}
-
-fn wait(group: RaftGroupId, status: RaftStatus) -> Option<TornTailWait> {
-    let wait = status.torn_tail_wait?;
-    Some(TornTailWait {
-        group: encode(group),
-        absent_broker_ids: wait.absent.iter().map(|node| node.broker.0).collect(),
-        remaining_ms: wait.remaining.as_millis() as u64,
-    })
 }
 
 fn encode(group: RaftGroupId) -> Bytes {
@@ -179,16 +183,12 @@ mod tests {
         RaftGroupId::new(TopicId(1 << 100), PartitionId(partition))
     }
 
-    fn waiting(partition: u32, absent: &[u32], remaining_ms: u64) -> TornTailWait {
-        TornTailWait {
-            group: encode(group(partition)),
-            absent_broker_ids: absent.into(),
-            remaining_ms,
-        }
+    fn waiting(partition: u32, absent: &[u32]) -> ElectionWait {
+        ElectionWait { group: encode(group(partition)), absent_broker_ids: absent.into() }
     }
 
     /// Brokers 1 and 2 are alive, and only broker 1 has reported.
-    fn reported(writable: u32, waits: Vec<TornTailWait>) -> Availability {
+    fn reported(writable: u32, waits: Vec<ElectionWait>) -> Availability {
         let unknown = [BrokerId(1), BrokerId(2)].into();
         let mut availability = Availability { unknown, ..Availability::default() };
         let writable_groups = vec![encode(group(writable))];
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_last_known_leader_counts_only_if_it_is_alive_and_has_not_reported() {
-        let availability = reported(0, vec![waiting(2, &[3], 1_000)]);
+        let availability = reported(0, vec![waiting(2, &[3])]);
         let is_writable = |partition, leader: Option<u32>| {
             availability.is_writable(group(partition), leader.map(BrokerId))
         };
@@ -213,9 +213,10 @@ mod tests {
 
     #[test]
     fn waits_are_summed_per_absent_broker() {
-        let availability = reported(0, vec![waiting(1, &[3, 4], 9_000), waiting(2, &[3], 5_000)]);
-        let awaited = availability.awaited_brokers().into_iter();
-        let awaited = awaited.map(|one| (one.broker_id, one.raft_groups, one.remaining_ms));
-        assert_eq!(Vec::from_iter(awaited), [(3, 2, 9_000), (4, 1, 9_000)]);
+        let waits = vec![waiting(0, &[3]), waiting(1, &[3]), waiting(1, &[4]), waiting(2, &[3])];
+        let awaited = reported(0, waits).awaited_brokers(|group| group.partition.to_string());
+        let awaited =
+            awaited.iter().map(|one| (one.broker_id, one.raft_groups, one.names.join(" ")));
+        assert_eq!(Vec::from_iter(awaited), [(3, 2, "1 2".to_owned()), (4, 1, "1".to_owned())]);
     }
 }

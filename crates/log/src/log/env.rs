@@ -88,6 +88,9 @@ pub struct Opened {
     /// the last write (a torn tail). If the segment reuses the file of a deleted segment, the count
     /// includes the rest of that file's old data. See also [`Log::has_torn_marker`].
     pub torn_bytes: u64,
+    /// Whether those bytes are all that the marker stands for. They are not if the marker was there
+    /// before, from an earlier recovery or from the journal.
+    pub is_only_tear: bool,
     /// The indexes of corrupt checkpoints, which were restored from their backups or removed.
     pub damaged_starts: Vec<LogIndex>,
 }

@@ -137,10 +137,23 @@ impl Log {
     /// # Errors
     /// A file cannot be renamed or removed.
     pub fn set_aside(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
+        Self::set_aside_except(env, group, None)
+    }
+
+    /// Like [`Log::set_aside`], but the file of the segment that starts at `kept` outlasts the repair,
+    /// so that an operator can still read it. Blocks.
+    ///
+    /// # Errors
+    /// A file cannot be renamed or removed.
+    pub fn set_aside_except(
+        env: &Env,
+        group: RaftGroupId,
+        kept: Option<LogIndex>,
+    ) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
         let io = |err| OpenError::io("set aside", dir.clone())(err);
         mark_unfinished(env, &dir).map_err(io)?;
-        move_aside(env, &dir, LogIndex::ZERO, None).map(drop).map_err(io)
+        move_aside(env, &dir, LogIndex::ZERO, kept).map(drop).map_err(io)
     }
 
     /// Deletes the files that a repair has set aside, to make room for the copy. Blocks.

@@ -28,14 +28,12 @@ pub(crate) type Hooks = Option<&'static dyn SimulationHooks>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RecoveryEvent {
-    /// A replica that discarded a torn tail blocks the election of a leader.
-    TornTailWait {
+    /// A replica that may have lost acked entries blocks the election of a leader.
+    Wait {
         /// The Raft group that has no leader.
         group: RaftGroupId,
         /// The voters that the replica waits for.
         absent: Vec<NodeId>,
-        /// How long it has blocked the election.
-        waited: Duration,
     },
     /// A quarantined replica tries to copy a leader's log.
     RepairAttempt {

@@ -37,6 +37,7 @@ pub(crate) mod server;
 pub(crate) mod session;
 pub(crate) mod stragglers;
 pub(crate) mod traffic;
+pub(crate) mod waits;
 pub(crate) mod window;
 pub(crate) mod wire;
 

@@ -18,6 +18,7 @@ use super::fence::Fence;
 use super::peer::{Coalescing, Pace, Peer, PeerStatus, Probing, Sinks};
 use super::reachability::Reachability;
 use super::traffic::Traffic;
+use super::waits::Waits;
 use crate::environment::Environment;
 use crate::environment::connector::Connector;
 use crate::environment::hooks::Hooks;
@@ -51,6 +52,7 @@ pub(crate) struct Peers {
     sinks: Arc<Sinks>,
     /// The nodes that were declared lost. This node never connects to them.
     pub(crate) fence: Arc<Fence>,
+    pub(crate) waits: Waits,
 }
 
 #[derive(Debug, Default)]
@@ -119,6 +121,7 @@ impl Peers {
             liveness,
             sinks,
             fence,
+            waits: Waits::default(),
         };
         (Arc::new(peers), died)
     }

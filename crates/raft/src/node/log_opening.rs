@@ -10,6 +10,7 @@ use tracing::{error, warn};
 use super::Node;
 use super::error::Error;
 use super::recovery::scrub;
+use crate::replica::torn_tail::Discarded;
 use crate::store::completion;
 
 const NO_VOTE_RECORD: &str = "votes.log has no record of it, so it may have forgotten a vote; move the \
@@ -20,15 +21,14 @@ impl Node {
     /// `first`. A replica with missing files is quarantined. If its vote record is missing, it cannot be
     /// repaired, because it may have forgotten a vote.
     ///
-    /// Also returns whether the log's end still needs checking. That is the case if an incomplete
-    /// write was discarded there, until the other replicas confirm that no committed entry was
-    /// lost.
+    /// Also returns the incomplete write that was discarded from the log's end, until the other
+    /// replicas confirm that no committed entry was lost.
     pub(super) async fn open_log(
         &self,
         group: RaftGroupId,
         config: log::Config,
         first: Option<NewEntry>,
-    ) -> Result<(Arc<Log>, bool), Error> {
+    ) -> Result<(Arc<Log>, Option<Discarded>), Error> {
         let (env, shared) = (self.log_env(), &self.shared);
         let opened = if self.holds(group) {
             let open =
@@ -39,11 +39,16 @@ impl Node {
                 // If we cannot tell whether the file exists, assume that it does. That is safe,
                 // because it only restricts this replica's votes.
                 let is_torn = opened.torn_bytes > 0 || has_marker.unwrap_or(true);
-                (report_recovery(opened, &shared.scrubber.counters), is_torn)
+                let (from, bytes) = (opened.log.log_tail().next_index(), opened.torn_bytes);
+                let discarded = match opened.is_only_tear && bytes > 0 {
+                    true => Discarded::Known { from, bytes },
+                    false => Discarded::Unknown,
+                };
+                (report_recovery(opened, &shared.scrubber.counters), is_torn.then_some(discarded))
             })
         } else {
             let build = move || NewLog::build(env, group, config, first);
-            shared.log_creator.create(&*shared.env.executor, build).await?.map(|log| (log, false))
+            shared.log_creator.create(&*shared.env.executor, build).await?.map(|log| (log, None))
         };
         let quarantined =
             |reason, is_repairable| Err(Error::Quarantined { group, reason, is_repairable });

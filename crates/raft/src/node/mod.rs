@@ -7,7 +7,7 @@
 //! - [`heartbeats`] sends the coalesced heartbeats, and [`pace`] notices when the node is slow.
 //! - [`maintenance`] and [`compaction`] clean the logs.
 //! - [`disk_monitor`] watches the free space, and [`recovery`] handles corruption and data loss.
-//!   [`problems`] names what they have found.
+//!   [`missing_files`] notices deleted segments, and [`problems`] names what they all have found.
 
 pub(crate) mod bootstrap;
 mod clock_skew;
@@ -19,6 +19,7 @@ mod heartbeats;
 mod log_creator;
 mod log_opening;
 mod maintenance;
+mod missing_files;
 mod pace;
 mod problems;
 pub(crate) mod recovery;
@@ -30,6 +31,7 @@ mod services;
 pub(crate) mod settings;
 mod shutdown;
 pub(crate) mod status;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -45,7 +47,7 @@ use tidelog_remote::Bucket;
 use tidelog_types::opaque::Opaque;
 use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -55,7 +57,7 @@ use self::log_creator::LogCreator;
 use self::problems::Problems;
 use self::recovery::power_loss::CatchUpLogs;
 use self::recovery::unsafe_recovery::Recovery;
-use self::recovery::{prefix_repair, scrub};
+use self::recovery::{divergence, prefix_repair, scrub};
 use self::replica_locks::ReplicaLocks;
 use self::settings::NodeConfig;
 use crate::coordinator::Coordinator;
@@ -109,6 +111,10 @@ struct Shared {
     /// The Raft groups under repair. Two concurrent repairs would corrupt the directory.
     repairing: Mutex<BTreeSet<RaftGroupId>>,
     behind: CatchUpLogs,
+    /// Takes the Raft groups whose replica has committed entries that the leader lacks.
+    diverged: mpsc::Sender<RaftGroupId>,
+    /// Why the node cannot continue.
+    fatal: OnceLock<String>,
     /// One lock per Raft group, so that opening, closing and deleting its replica never overlap.
     replica_locks: ReplicaLocks,
     log_creator: Arc<LogCreator>,
@@ -191,7 +197,10 @@ impl Node {
             .await?
             .map_err(|source| Error::Log { what: "this broker's Raft votes".to_owned(), source })?;
         let (scrubber, suspects) = scrub::Scrubber::new();
+        let (diverged, divergences) = mpsc::channel(divergence::REPORTS_MAX);
         let shared = Arc::new(Shared {
+            diverged,
+            fatal: OnceLock::new(),
             scrubber,
             compacted: compaction::Counters::default(),
             repairing: Mutex::default(),
@@ -248,6 +257,8 @@ impl Node {
         tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)).boxed());
         tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects).boxed());
         tasks.spawn(prefix_repair::repair_prefixes(Arc::clone(&shared)).boxed());
+        tasks.spawn(divergence::quarantine_diverged(node.clone(), divergences).boxed());
+        tasks.spawn(missing_files::report_missing_segments(Arc::clone(&shared)).boxed());
         tasks.spawn(disk_monitor::monitor_disk(Arc::clone(&shared)).boxed());
         Ok(node)
     }
@@ -330,11 +341,12 @@ impl Node {
         self.shared.peers.set_addresses(addresses);
     }
 
-    /// Completes with the reason when one of the node's tasks panics. The task is not restarted, so
-    /// the caller should exit. Cancel safe.
+    /// Completes with the reason when one of the node's tasks panics, or the metadata replica has to
+    /// be repaired. The node does not recover from either, so the caller should exit. Cancel safe.
     pub async fn panicked(&self) -> String {
         loop {
-            let of_node = panic_among(&mut self.shared.tasks.locked());
+            let fatal = self.shared.fatal.get().cloned();
+            let of_node = fatal.or_else(|| panic_among(&mut self.shared.tasks.locked()));
             if let Some(reason) = of_node.or_else(|| self.shared.peers.panicked()) {
                 return reason;
             }

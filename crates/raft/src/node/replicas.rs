@@ -36,7 +36,9 @@ use crate::partition::settings::PartitionConfig;
 use crate::partition::watermarks::track_watermarks;
 use crate::partition::{Partition, QUEUE_REQUESTS_MAX};
 use crate::replica::catch_up_barrier::CatchUpBarrier;
+use crate::replica::divergence::Divergence;
 use crate::replica::liveness::Liveness;
+use crate::replica::torn_tail::LastTerm;
 use crate::replica::transfer::ask_successor;
 use crate::replica::{PeerHandles, Replica};
 use crate::sources::with_sources;
@@ -278,7 +280,12 @@ impl Node {
         // Mark the log as corrupt on disk. Otherwise the next open could mistake the corruption for
         // a write that a crash interrupted, and truncate the log.
         let env = self.log_env();
-        let mark = move || Log::mark_damaged(&env, group);
+        let last = replica.log.segments().last().map(|segment| segment.first_index);
+        let has_diverged = replica.divergence.is_found();
+        let mark = move || match has_diverged {
+            true => Log::set_aside_except(&env, group, last),
+            false => Log::mark_damaged(&env, group),
+        };
         let marked = self.shared.blocking(mark).await?;
         marked.map_err(|source| Error::Log { what: group.to_string(), source })?;
         Ok(true)
@@ -342,7 +349,7 @@ impl Node {
             });
             let bootstraps = bootstrap != Bootstrap::Over && !was_here;
             let first = bootstraps.then(|| bootstrap::first_membership(voters)).transpose()?;
-            let (log, is_torn) = self.open_log(group, config, first.clone()).await?;
+            let (log, discarded) = self.open_log(group, config, first.clone()).await?;
             if let Some(first) = first {
                 bootstrap::write_if_missing(&log, first).await?;
             }
@@ -376,7 +383,7 @@ impl Node {
                 start: Arc::clone(&store.start),
             };
             let record = shared.votes.get(group).unwrap_or_default();
-            let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
+            let torn_in = discarded.map(|_| record.vote.map_or(Term(0), |vote| vote.term));
             let barrier = CatchUpBarrier::new(record.owed, torn_in);
             let (config, elects) = (&shared.config, barrier.may_campaign(&log));
             let election = config.election_min..config.election_max;
@@ -405,11 +412,14 @@ impl Node {
                 slots: Arc::clone(&shared.recovery_slots),
                 votes: Arc::clone(&shared.votes),
                 budget: Arc::clone(&shared.budget),
+                divergence: Arc::new(Divergence::new(shared.diverged.clone())),
             };
             let replica = Replica::new(raft, store, barrier, progress, others, close);
-            if let Some(term) = torn_in {
+            if let Some((term, discarded)) = torn_in.zip(discarded) {
+                let leader = record.vote.filter(|vote| vote.committed).and_then(|vote| vote.node);
+                let last_term = LastTerm { term, leader, discarded };
                 tokio::spawn(
-                    replica.clone().verify_torn_tail(term, Arc::clone(&shared.env.executor)),
+                    replica.clone().verify_torn_tail(last_term, Arc::clone(&shared.env.executor)),
                 );
             }
             Ok(replica)

@@ -15,8 +15,10 @@ use tidelog_types::{LogIndex, LogPosition, Term, canary};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::{Replica, torn_tail};
+use super::Replica;
+use super::torn_tail::{self, Discarded, LastTerm};
 use crate::config::{Vote, position};
+use crate::link::waits::Loss;
 
 /// How often a replica that may have lost acked entries checks whether it has caught up and may
 /// take part in elections again.
@@ -42,6 +44,12 @@ struct Missing {
 }
 
 impl Missing {
+    /// The position that a candidate's log must reach because of `loss`. A replica that may have lost
+    /// unsynced writes is not open, so it has no barrier.
+    const fn requirement(&mut self, loss: Loss) -> &mut Option<LogPosition> {
+        if matches!(loss, Loss::RestoredDisk) { &mut self.lost } else { &mut self.required }
+    }
+
     /// Fails if this replica replaces a deleted one on the same node, and its log has not yet
     /// reached the membership change that removed the old replica.
     fn check_recreated(&self, log: &Log) -> Result<(), String> {
@@ -87,18 +95,18 @@ impl CatchUpBarrier {
         self.0.locked().allows(log, log.last()).is_ok()
     }
 
-    /// Relaxes the voting restriction of a replica that discarded an incomplete write: a
-    /// candidate's log now only needs to reach `position`. Passing `None` lifts the restriction.
-    pub(super) fn lower_requirement(&self, position: Option<LogPosition>) {
+    /// Relaxes the voting restriction that `loss` caused: a candidate's log only needs to reach
+    /// `position`. Passing `None` lifts the restriction.
+    pub(super) fn lower_requirement(&self, loss: Loss, position: Option<LogPosition>) {
         let mut missing = self.0.locked();
-        missing.required = missing.required.min(position);
+        let required = missing.requirement(loss);
+        *required = position.min(*required);
     }
 
-    /// Returns the position that a candidate's log must reach to get the vote of this replica,
-    /// which discarded an incomplete write. Returns `None` if there is no such restriction, or if
-    /// this replica's own log has reached that position.
-    pub(super) fn unmet_requirement(&self, log: &Log) -> Option<LogPosition> {
-        self.0.locked().required.filter(|required| log.last() < Some(*required))
+    /// Returns the position that a candidate's log must reach because of `loss`. Returns `None` if
+    /// there is no such restriction, or if this replica's own log has reached that position.
+    pub(super) fn unmet_requirement(&self, loss: Loss, log: &Log) -> Option<LogPosition> {
+        self.0.locked().requirement(loss).filter(|required| log.last() < Some(*required))
     }
 
     /// Returns the index of the last acked entry that the disk lost, or `None` if no acked entry is
@@ -163,6 +171,9 @@ impl Replica {
         let last = self.log.last().map(|last| last.index);
         warn!(group = %self.group, ?last, acked = %acked.index, "the disk lost acked entries: waiting for the leader to resend them");
         self.campaign_when_caught_up();
+        let (term, leader) = (Term(vote.leader_id.term), Some(vote.leader_id.voted_for));
+        let last_term = LastTerm { term, leader, discarded: Discarded::Unknown };
+        self.verify_log(Loss::RestoredDisk, last_term).await;
     }
 
     /// Re-enables openraft's elections once the log has regained the entries that this replica once

@@ -43,7 +43,8 @@ impl RequestHandler for Replica {
             }
             failover.record_leader_message(&request.vote);
         });
-        self.raft.stream_append(input).boxed()
+        let replica = self.clone();
+        self.raft.stream_append(input.take_while(move |request| replica.accepts(request))).boxed()
     }
 
     fn heartbeat(

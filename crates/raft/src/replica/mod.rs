@@ -7,6 +7,7 @@
 //! - [`liveness`] replaces the heartbeats and the [`election_timer`] with the node's own.
 //! - [`recovery_slots`] bounds the work after a broker has stopped or returned.
 //! - [`catch_up_barrier`] and [`torn_tail`] restrict the votes of a replica that lost entries.
+//! - [`divergence`] notices committed entries that an operator has given up.
 //! - [`completeness`] finds out whether a replica has lost its oldest records.
 //! - [`reconfigure`] changes the membership.
 //! - [`snapshot`] copies the records that the snapshot of a compacted partition includes.
@@ -17,6 +18,7 @@
 pub(crate) mod catch_up_barrier;
 pub(crate) mod commands;
 pub(crate) mod completeness;
+pub(crate) mod divergence;
 mod election_timer;
 mod failover;
 pub(crate) mod handle;
@@ -51,6 +53,7 @@ use tracing::{debug, error};
 
 use self::catch_up_barrier::CatchUpBarrier;
 use self::completeness::RestoreFailure;
+use self::divergence::Divergence;
 use self::election_timer::ElectionTimer;
 use self::failover::Failover;
 use self::leadership::{Leadership, Role, failure, track_leadership};
@@ -59,7 +62,6 @@ use self::metrics::latest;
 use self::read_index::Rounds;
 use self::recovery_slots::RecoverySlots;
 use self::snapshot::Snapshots;
-use self::torn_tail::TornTailWait;
 use self::transfer::ask_successor;
 use crate::config::TypeConfig;
 use crate::follower_reads::FollowerReads;
@@ -82,6 +84,7 @@ pub(crate) struct PeerHandles {
     pub(crate) slots: Arc<RecoverySlots>,
     pub(crate) votes: Arc<VotesLog>,
     pub(crate) budget: Arc<SpaceBudget>,
+    pub(crate) divergence: Arc<Divergence>,
 }
 
 /// A running openraft instance and our state around it. Clones refer to the same replica.
@@ -100,7 +103,7 @@ pub(crate) struct Replica {
     /// Restricts voting and campaigning while this replica may be missing entries that it once
     /// acked.
     barrier: Arc<CatchUpBarrier>,
-    torn_tail_wait: Arc<Mutex<Option<TornTailWait>>>,
+    pub(crate) divergence: Arc<Divergence>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) liveness: Arc<Liveness>,
     slots: Arc<RecoverySlots>,
@@ -142,7 +145,8 @@ impl Replica {
         others: PeerHandles,
         closing: watch::Sender<bool>,
     ) -> Self {
-        let PeerHandles { liveness, peers, space, rejections, slots, votes, budget } = others;
+        let PeerHandles { liveness, peers, space, rejections, slots, votes, budget, divergence } =
+            others;
         let (log, start) = (Arc::clone(&store.log), Arc::clone(&store.start));
         let snapshots = Arc::new(Snapshots::new(store, progress.clone(), budget));
         let (me, group) = (*raft.node_id(), log.group());
@@ -183,7 +187,7 @@ impl Replica {
             start,
             loss: Arc::default(),
             barrier,
-            torn_tail_wait: Arc::default(),
+            divergence,
             leadership,
             liveness,
             slots,

@@ -5,13 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::errors::Fatal;
-use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, NodeId};
 
 use super::Replica;
 use super::leadership::Leadership;
 use super::liveness::others;
-use super::torn_tail::TornTailWait;
 use crate::config::{LogId, position};
 
 /// A replica's Raft state, for diagnostics.
@@ -44,8 +42,6 @@ pub struct RaftStatus {
     /// The last acked entry that this replica's disk has lost. Its votes are restricted until it
     /// has the entry again.
     pub lost: Option<LogIndex>,
-    /// Set while this replica blocks an election because it has discarded a torn tail.
-    pub torn_tail_wait: Option<TornTailWait>,
     /// How often a voter has refused this replica's pre-vote, since the replica was opened.
     pub pre_votes_refused: u64,
     /// The failure that stopped openraft. `None` while it runs and after a clean shutdown.
@@ -75,7 +71,6 @@ impl Replica {
             matched: matched.map(|(node, id)| (*node, at(id).map(|at| at.index))).collect(),
             silent,
             lost: self.barrier.lost(&self.log),
-            torn_tail_wait: self.torn_tail_wait.locked().clone(),
             pre_votes_refused: self.rejections.refusals.load(Ordering::Relaxed),
             stopped: metrics
                 .running_state

@@ -15,25 +15,33 @@
 //! - The last entry of a leader of term `T` or later. A later leader holds every committed entry as
 //!   above, and the leader of `T` sent the entries that this replica may have lost.
 //! - The highest last entry among all other voters, since one of them holds each committed entry.
+//! - Any voter's last entry of term `T`, if its entries beyond this replica's log fill the discarded
+//!   bytes. Both logs came from the leader of `T`, so the discarded write held no further entry.
+//! - A position that so many voters *vouch* for that the rest are no majority. A voter vouches for a
+//!   position if it has acked nothing beyond it, so no later entry was committed. The leader of `T`
+//!   must not be absent, or it could still commit one with this replica's old ack.
 //!
-//! A voter may be gone permanently, so the wait has a timeout. The timer runs only while the wait
-//! blocks an election: a majority of the voters responds, but none of their logs reaches the
-//! required position.
+//! The same check lowers the position that a replica requires after its disk was rolled back.
+//!
+//! The check has no timeout. See [`waits`](crate::link::waits) for what else ends it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_types::sync::MutexExt;
+use tidelog_log::NewEntry;
+use tidelog_types::canary::{Canary, planted};
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use tonic::Status;
+use tracing::{debug, info, warn};
 
 use super::Replica;
 use crate::config::Vote;
 use crate::environment::executor::{self, Executor};
-use crate::environment::hooks::RecoveryEvent;
+use crate::link::read_log::LogStream;
+use crate::link::waits::Loss;
 use crate::link::wire::{self, Candidacy};
 use crate::store::completion;
 
@@ -42,11 +50,8 @@ use crate::store::completion;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How long a replica that discarded an incomplete write may block an election while it waits for
-/// unreachable voters. The value is a multiple of the maximum election timeout, and comes to 36 s
-/// by default. That is long enough for a broker to restart. If the broker never returns, the
-/// Raft group still recovers within a minute.
-const WAIT_ELECTION_TIMEOUTS: u32 = 8;
+/// The timeout of the injected bug `TornTailTimesOut`.
+const CANARY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the position that a candidate's log must reach to get the vote of a replica that
 /// discarded an incomplete write in `term`. This position is the start of the next term. It may be
@@ -55,15 +60,22 @@ pub(crate) const fn initial_requirement(term: Term) -> LogPosition {
     LogPosition { term: Term(term.0 + 1), index: LogIndex::ZERO }
 }
 
-/// A wait that keeps a Raft group without a leader: a replica has discarded a torn tail, and only
-/// voters that don't respond can tell whether it held a committed entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TornTailWait {
-    /// The voters that don't respond.
-    pub absent: Vec<NodeId>,
-    /// The time until the replica gives up and votes again.
-    pub remaining: Duration,
+/// The last term in which a replica may have acked the entries that it has lost.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastTerm {
+    pub(crate) term: Term,
+    /// The leader of that term, if the replica knows it.
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) discarded: Discarded,
+}
+
+/// The extent of the lost entries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Discarded {
+    /// They start at index `from`, and took at most `bytes` of the segment.
+    Known { from: LogIndex, bytes: u64 },
+    /// They were lost in an earlier run, in the journal, or without a trace.
+    Unknown,
 }
 
 /// What another voter reported about its log and its role.
@@ -72,23 +84,18 @@ struct Report {
     last: Option<LogPosition>,
     /// The term in which the voter leads, if it does.
     leads: Option<Term>,
+    /// Whether the voter has acked nothing beyond the position in the request.
+    vouches: bool,
 }
 
 impl Replica {
-    /// Verifies that discarding an incomplete write (a torn tail) lost no committed entry. Polls
-    /// the other voters until this replica's log is known to have every such entry, or the wait
-    /// times out. Then removes the marker file that records the discarded write.
-    pub(crate) async fn verify_torn_tail(self, term: Term, executor: Arc<dyn Executor>) {
-        let mut closing = self.closing.subscribe();
-        let verified = tokio::select! {
-            biased;
-            _ = closing.wait_for(|closing| *closing) => None,
-            verified = self.reach_required_position(term) => verified,
-        };
-        *self.torn_tail_wait.locked() = None;
-        if verified.is_none() {
+    /// Verifies that discarding an incomplete write (a torn tail) lost no committed entry, and then
+    /// removes the marker file that records the discarded write.
+    pub(crate) async fn verify_torn_tail(self, last_term: LastTerm, executor: Arc<dyn Executor>) {
+        if self.verify_log(Loss::TornTail, last_term).await.is_none() {
             return;
         }
+        info!(group = %self.group, "finished checking the incomplete write at the end of the log");
         // Sync the entries that replaced the torn tail before removing the marker file. Otherwise a
         // crash could lose them again, and the replica would then vote without any restriction.
         let (done, flushed) = completion::channel();
@@ -103,65 +110,86 @@ impl Replica {
         }
     }
 
-    /// Polls the other voters until this replica's log has every committed entry that the torn tail
-    /// may have held, or the wait times out. Returns `None` if openraft has stopped.
-    async fn reach_required_position(&self, term: Term) -> Option<()> {
-        let timeout = Duration::from_millis(self.raft.config().election_timeout_max);
-        let wait_max = timeout * WAIT_ELECTION_TIMEOUTS;
-        let mut reports = BTreeMap::new();
-        let mut blocked_since: Option<Instant> = None;
+    /// Polls the other voters until this replica's log has every committed entry that `loss` may have
+    /// taken. Returns `None` if the replica stops first.
+    pub(super) async fn verify_log(&self, loss: Loss, last_term: LastTerm) -> Option<()> {
+        let mut closing = self.closing.subscribe();
+        let verified = tokio::select! {
+            biased;
+            _ = closing.wait_for(|closing| *closing) => None,
+            verified = self.reach_required_position(loss, last_term) => verified,
+        };
+        self.failover.peers.waits.clear(self.group, loss);
+        verified
+    }
+
+    async fn reach_required_position(&self, loss: Loss, last_term: LastTerm) -> Option<()> {
+        let (peers, begun) = (&self.failover.peers, Instant::now());
+        let mut reports: BTreeMap<NodeId, Report> = BTreeMap::new();
+        let mut too_short = None;
         let mut pause = POLL_PAUSE_MIN;
         loop {
             let configs = self.voter_configs().await?;
             let mut others: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
             others.remove(&self.me);
-            let responses = self.poll_voters(&others).await;
+            let highest =
+                reports.values().map(|report| report.last).fold(self.log.last(), Ord::max);
+            let responses = self.poll_voters(&others, highest).await;
             reports.extend(responses.clone());
-            if let Some(position) = sufficient_position(term, &others, &reports) {
-                self.barrier.lower_requirement(position);
+            others.retain(|voter| responses.contains_key(voter) || !peers.is_given_up(*voter));
+            reports.retain(|voter, _| others.contains(voter));
+            if let Some(position) = sufficient_position(last_term.term, &others, &reports) {
+                self.barrier.lower_requirement(loss, position);
             }
-            let Some(required) = self.barrier.unmet_requirement(&self.log) else {
-                info!(group = %self.group, "no committed entry is missing after discarding the incomplete write at the end of the log");
+            if is_vouched_for(self.me, last_term.leader, &configs, &responses) {
+                self.barrier.lower_requirement(loss, highest);
+            }
+            let logs = responses.iter().filter_map(|(voter, report)| Some((report.last?, *voter)));
+            if let Some((last, voter)) = logs.filter(|(last, _)| last.term == last_term.term).max()
+                && Some(last) > too_short
+                && self.barrier.unmet_requirement(loss, &self.log) > Some(last)
+            {
+                match self.covers(voter, last, last_term.discarded).await {
+                    Ok(true) => self.barrier.lower_requirement(loss, Some(last)),
+                    Ok(false) => too_short = Some(last),
+                    Err(err) => {
+                        debug!(group = %self.group, %voter, %err, "cannot read another replica's log")
+                    }
+                }
+            }
+            if planted(Canary::TornTailTimesOut) && begun.elapsed() >= CANARY_TIMEOUT {
+                self.barrier.lower_requirement(loss, None);
+            }
+            let Some(required) = self.barrier.unmet_requirement(loss, &self.log) else {
                 return Some(());
             };
             let is_blocked = blocks_election(self.me, &configs, &responses, required);
-            blocked_since = is_blocked.then(|| blocked_since.unwrap_or_else(Instant::now));
-            let waited = blocked_since.map(|since| since.elapsed());
-            others.retain(|voter| !responses.contains_key(voter));
-            self.publish_wait(&others, waited, wait_max);
-            if waited >= Some(wait_max) {
-                let unreachable: Vec<u32> = others.iter().map(|voter| voter.broker.0).collect();
-                warn!(
-                    group = %self.group, ?unreachable, waited = ?wait_max,
-                    "this replica discarded an incomplete write (a torn tail) at the end of its \
-                     log, and timed out waiting to compare its log with the unreachable brokers; \
-                     voting again without verifying a torn tail: if that write was in fact a \
-                     corrupted copy of acked records that only those brokers hold, the records \
-                     may be lost"
-                );
-                self.barrier.lower_requirement(None);
-                return Some(());
-            }
+            others.retain(|voter| is_blocked && !responses.contains_key(voter));
+            peers.publish_wait(self.group, loss, others);
             sleep(pause).await;
             pause = (pause * 2).min(POLL_PAUSE_MAX);
         }
     }
 
-    /// Publishes the torn-tail wait in the replica's status. `waited` is how long this replica has
-    /// blocked an election, or `None` if it blocks none, which clears the status.
-    fn publish_wait(&self, absent: &BTreeSet<NodeId>, waited: Option<Duration>, limit: Duration) {
-        let wait = |waited| {
-            let absent = Vec::from_iter(absent.iter().copied());
-            if let Some(hooks) = self.failover.peers.hooks() {
-                hooks.record(RecoveryEvent::TornTailWait {
-                    group: self.group,
-                    absent: absent.clone(),
-                    waited,
-                });
-            }
-            TornTailWait { absent, remaining: limit.saturating_sub(waited) }
-        };
-        *self.torn_tail_wait.locked() = waited.map(wait);
+    /// Whether the entries of `voter` up to `last` fill all the `discarded` bytes.
+    async fn covers(
+        &self,
+        voter: NodeId,
+        last: LogPosition,
+        discarded: Discarded,
+    ) -> Result<bool, Status> {
+        let Discarded::Known { from, mut bytes } = discarded else { return Ok(false) };
+        if last.index < from {
+            return Ok(false);
+        }
+        let peer = self.failover.peers.get(voter);
+        let mut reading = LogStream::open(&peer, self.group, from, Some(last.index.next())).await?;
+        while bytes > 0
+            && let Some(entries) = reading.next().await?
+        {
+            bytes = bytes.saturating_sub(entries.iter().map(NewEntry::stored_bytes).sum());
+        }
+        Ok(bytes == 0)
     }
 
     /// Returns the voters: one set, or two during a membership change. It queries openraft
@@ -173,16 +201,21 @@ impl Replica {
         configs.await.ok()
     }
 
-    /// Asks each voter for the position of its last entry, and whether it is the leader. We send a
-    /// failover pre-vote for this purpose. Such a request changes nothing on the voter, and every
-    /// Tidelog version includes its last position in the response.
-    async fn poll_voters(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Report> {
-        let request = Candidacy { vote: Vote::new(0, self.me), last: None, overrides_lease: true };
+    /// Asks each voter for the position of its last entry, whether it is the leader, and whether it
+    /// vouches for `last`. We send a failover pre-vote for this purpose, which changes nothing on the
+    /// voter. A voter grants it only if `last` covers its log and all entries that it may have lost.
+    async fn poll_voters(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        last: Option<LogPosition>,
+    ) -> BTreeMap<NodeId, Report> {
+        let request = Candidacy { vote: Vote::new(0, self.me), last, overrides_lease: true };
         let poll = async |voter: NodeId| {
             let reply = self.request_pre_vote(voter, &request).await?;
             let vote = reply.vote.filter(|vote| vote.committed && vote.node == voter.to_u64());
             let leads = vote.map(|vote| Term(vote.term));
-            Some((voter, Report { last: reply.last.map(wire::position_in), leads }))
+            let last = reply.last.map(wire::position_in);
+            Some((voter, Report { last, leads, vouches: reply.granted }))
         };
         join_all(voters.iter().copied().map(poll)).await.into_iter().flatten().collect()
     }
@@ -201,6 +234,23 @@ fn sufficient_position(
     let all: Option<Vec<_>> = others.iter().map(|voter| Some(reports.get(voter)?.last)).collect();
     let highest = all.map(|all| all.into_iter().max().flatten());
     leaders.map(|leader| leader.last).chain(highest).min()
+}
+
+/// Whether `responses` prove that no entry beyond the polled position was committed, or can still be
+/// committed by `leader` with this replica's ack.
+fn is_vouched_for(
+    me: NodeId,
+    leader: Option<NodeId>,
+    configs: &[BTreeSet<NodeId>],
+    responses: &BTreeMap<NodeId, Report>,
+) -> bool {
+    let may_have_acked = |voter: &&NodeId| responses.get(voter).is_none_or(|it| !it.vouches);
+    // During and after a membership change, a commit needs a majority of the new voters.
+    let lacks_quorum = |voters: &BTreeSet<NodeId>| {
+        voters.iter().filter(may_have_acked).count() * 2 <= voters.len()
+    };
+    leader.is_some_and(|leader| leader == me || responses.contains_key(&leader))
+        && configs.last().is_some_and(lacks_quorum)
 }
 
 /// Whether only this replica's voting restriction prevents an election: a majority of the voters
@@ -229,7 +279,11 @@ mod tests {
     }
 
     fn report(index: u64, leads: Option<u64>) -> Report {
-        Report { last: Some(at(3, index)), leads: leads.map(Term) }
+        Report { last: Some(at(3, index)), leads: leads.map(Term), vouches: false }
+    }
+
+    fn vouching(brokers: &[u32]) -> BTreeMap<NodeId, Report> {
+        brokers.iter().map(|id| (node(*id), Report { vouches: true, ..report(7, None) })).collect()
     }
 
     #[test]
@@ -255,7 +309,30 @@ mod tests {
     }
 
     #[test]
-    fn the_timer_runs_only_while_a_majority_is_up_and_lacks_the_position() {
+    fn an_entry_was_not_committed_if_those_who_may_have_acked_it_are_no_majority() {
+        let is_proven = |voters: &[u32], leader: u32, responses| {
+            let configs = [voters.iter().copied().map(node).collect()];
+            is_vouched_for(node(1), Some(node(leader)), &configs, &responses)
+        };
+        assert!(is_proven(&[1, 2, 3, 4], 1, vouching(&[2, 3])));
+        assert!(is_proven(&[1, 2, 3, 4], 2, vouching(&[2, 3])));
+        assert!(!is_proven(&[1, 2, 3, 4], 4, vouching(&[2, 3])), "the leader may still commit it");
+        assert!(!is_proven(&[1, 2, 3], 1, vouching(&[2])));
+        let mut with_torn_voter = vouching(&[2]);
+        with_torn_voter.insert(node(3), report(7, None));
+        assert!(!is_proven(&[1, 2, 3, 4], 1, with_torn_voter));
+    }
+
+    #[test]
+    fn a_voter_that_is_leaving_need_not_vouch() {
+        let mut configs = [[1, 2, 3].map(node).into(), [1, 2, 4].map(node).into()];
+        assert!(is_vouched_for(node(1), Some(node(1)), &configs, &vouching(&[2, 4])));
+        configs.reverse();
+        assert!(!is_vouched_for(node(1), Some(node(1)), &configs, &vouching(&[2, 4])));
+    }
+
+    #[test]
+    fn a_replica_waits_only_while_a_majority_is_up_and_lacks_the_position() {
         let configs = [[node(1), node(2), node(3)].into()];
         let blocks = |responses| blocks_election(node(1), &configs, &responses, at(3, 9));
         assert!(!blocks(BTreeMap::new()));

@@ -63,6 +63,14 @@ spec:
             summary: "{{ $value }} replicas have no leader with a quorum, so their partitions are offline"
             act: "Start a majority of the brokers."
             runbook: docs/runbook.md#a-partition-has-no-leader
+        - alert: TidelogPartitionWaitsForBroker
+          expr: max by (cluster, namespace, job, raft_group, awaited_broker) (tidelog_replica_waiting) > 0
+          for: 1m
+          labels: {severity: page}
+          annotations:
+            summary: "{{ $labels.raft_group }} is offline, because broker {{ $labels.awaited_broker }} may hold the only copy of acked records"
+            act: "Start broker {{ $labels.awaited_broker }}. If it cannot return, give those records up with tidelog cluster stop-waiting {{ $labels.awaited_broker }}."
+            runbook: docs/runbook.md#a-partition-waits-for-an-absent-broker
         - alert: TidelogUnderReplicated
           expr: sum by (cluster, namespace, job) (tidelog_partitions_under_replicated) > 0
           for: 5m

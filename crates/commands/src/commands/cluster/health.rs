@@ -78,13 +78,13 @@ struct OneWayLink {
     to: u32,
 }
 
-/// A broker that Raft groups wait for after a torn tail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// An absent broker that Raft groups wait for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct AwaitedBroker {
     broker: u32,
     raft_groups: u32,
-    /// The time until the last wait times out.
-    remaining_ms: u64,
+    /// The names of the first few.
+    names: Vec<String>,
 }
 
 /// A broker that has lost its disk.
@@ -241,7 +241,6 @@ impl HealthView {
             answered_by: None,
             warnings: Vec::new(),
             outages: view.outages.iter().map(Outage::without_timers).collect(),
-            awaited_brokers: Vec::new(),
             returning_leaders: 0,
             ..view.clone()
         };
@@ -272,7 +271,7 @@ impl HealthView {
         let outages = self.outages.iter().map(|it| it.line(self.rebuild_after_ms, now, zone));
         let advice = self.replacements.iter().map(|replacement| replacement.advice.clone());
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
-        let awaited = self.awaited_brokers.iter().map(|awaited| awaited.line());
+        let awaited = self.awaited_brokers.iter().map(AwaitedBroker::line);
         awaited.chain(outages).chain(advice).chain(warnings).fold(page, Page::sentence)
     }
 }
@@ -286,18 +285,17 @@ impl From<admin::BrokerReplacement> for Replacement {
 
 impl From<&admin::AwaitedBroker> for AwaitedBroker {
     fn from(awaited: &admin::AwaitedBroker) -> Self {
-        let remaining_ms = awaited.remaining.as_millis() as u64;
-        Self { broker: awaited.broker.0, raft_groups: awaited.raft_groups, remaining_ms }
+        let names = awaited.names.clone();
+        Self { broker: awaited.broker.0, raft_groups: awaited.raft_groups, names }
     }
 }
 
 impl AwaitedBroker {
-    fn line(self) -> String {
+    fn line(&self) -> String {
+        let (broker, names) = (self.broker, abbreviate(&self.names, self.raft_groups));
         format!(
-            "broker {} may hold the only copy of a write that another broker discarded after a \
-             crash: start it within {}s, or writes resume without it",
-            self.broker,
-            self.remaining_ms / 1_000
+            "broker {broker} may hold the only copy of acked records of {names}: start it, or give \
+             those records up with `tidelog cluster stop-waiting {broker}`"
         )
     }
 }
@@ -313,7 +311,7 @@ impl OneWayLink {
 }
 
 /// Formats the first few of `names`, followed by "and N more" if `count`, the total, is larger.
-fn abbreviate(names: &[String], count: u32) -> String {
+pub(super) fn abbreviate(names: &[String], count: u32) -> String {
     let shown = names.len().min(NAMES_MAX);
     let more = (count as usize).saturating_sub(shown);
     let names = names[..shown].join(" ");

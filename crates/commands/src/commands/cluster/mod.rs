@@ -16,6 +16,7 @@ mod rebalance;
 mod remove;
 mod replace;
 mod resize;
+mod stop_waiting;
 
 use std::process::ExitCode;
 
@@ -52,6 +53,9 @@ pub(crate) enum ClusterCommand {
     Remove(remove::RemoveArgs),
     /// Let a broker that has lost its disk return under the same ID and refill from its peers
     Replace(replace::ReplaceArgs),
+    /// Let partitions elect leaders without a broker that they wait for; this loses any acked records
+    /// that only that broker has
+    StopWaiting(stop_waiting::StopWaitingArgs),
     /// Spread replicas and leaders evenly now, or show, pause or resume the balancer
     Rebalance(rebalance::RebalanceArgs),
     /// Drain and remove the brokers above ID N, wait for those up to N, and rebalance
@@ -80,6 +84,7 @@ pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode
         ClusterCommand::Drain(args) => block_on(drain::run(globals, &args)),
         ClusterCommand::Remove(args) => block_on(remove::run(globals, &args)),
         ClusterCommand::Replace(args) => block_on(replace::run(globals, &args)),
+        ClusterCommand::StopWaiting(args) => block_on(stop_waiting::run(globals, &args)),
         ClusterCommand::Rebalance(args) => block_on(rebalance::run(globals, &args)),
         ClusterCommand::Resize(args) => block_on(resize::run(globals, &args)),
         ClusterCommand::FinalizeUpgrade(args) => block_on(finalize_upgrade::run(globals, &args)),

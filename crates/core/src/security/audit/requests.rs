@@ -71,6 +71,8 @@ audited! {
         |it| [()], |()| Change::new("RemoveBroker", "Broker", it.broker_id, "");
     ReplaceBrokerRequest -> ReplaceBrokerResponse:
         |it| [()], |()| Change::new("ReplaceBroker", "Broker", it.broker_id, if it.force { "force" } else { "" });
+    StopWaitingRequest -> StopWaitingResponse:
+        |it| [()], |()| Change::new("StopWaiting", "Broker", it.broker_id, "");
     DeleteGroupRequest -> DeleteGroupResponse:
         |it| [()], |()| Change::new("DeleteGroup", "Group", &it.group_id, "");
     AbortTransactionRequest -> AbortTransactionResponse:

@@ -92,6 +92,8 @@ impl Log {
         if !finish_switch(&env, group).map_err(OpenError::io("open", dir.clone()))? {
             return Err(OpenError::Missing { group, reason: "its directory does not exist" });
         }
+        // After an error, assume the marker, which only restricts the replica's votes.
+        let was_torn = Self::has_torn_marker(&env, group).unwrap_or(true);
         let mut recovery = Recovery {
             env: &env,
             group,
@@ -105,7 +107,8 @@ impl Log {
         let state = recovery.run()?;
         let Recovery { torn_bytes, damaged_starts, .. } = recovery;
         env.votes.raise_mark(group, state.synced_end);
-        Ok(Opened { log: Self::new(env, group, config, state), torn_bytes, damaged_starts })
+        let log = Self::new(env, group, config, state);
+        Ok(Opened { log, torn_bytes, is_only_tear: !was_torn, damaged_starts })
     }
 }
 

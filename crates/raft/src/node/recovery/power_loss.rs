@@ -1,4 +1,5 @@
-//! Recovery after a power loss, for topics that ack writes before fsync.
+//! Recovery after a power loss, for topics that ack writes before fsync. Any start without proof
+//! that the page cache has survived counts as one.
 //!
 //! Such a replica may have lost entries that it acked. It therefore stays out of its Raft group
 //! until it has copied the rest of the log from a leader that a quorum has confirmed since the
@@ -6,22 +7,26 @@
 //!
 //! If a majority loses power at once, no leader can be elected and acked records may be lost, as
 //! the topic's durability setting allows. To lose as few as possible, the replicas wait until every
-//! voter is reachable and then all continue from the most up-to-date log.
+//! voter is reachable, and then all continue from the most up-to-date log. See
+//! [`waits`](crate::link::waits) for what else ends that wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
 
 use openraft::EntryPayload;
+use tidelog_log::disk::BOOT_FILE;
 use tidelog_log::{self as log, Log, NewEntry, Salvaged, VoteRecord, is_full};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, canary};
 use tracing::{info, warn};
 
 use super::repair::{RepairError, RepairStats};
+use super::unsafe_recovery::LogStatus;
 use crate::config::Members;
 use crate::link::peer::Peer;
 use crate::link::read_log::LogStream;
+use crate::link::waits::Loss;
 use crate::node::Node;
 use crate::node::error::Error;
 use crate::store::entry::from_log;
@@ -31,11 +36,7 @@ use crate::store::space_budget::Work;
 /// The read size when scanning a log for membership entries.
 const SEARCH_BYTES: usize = 1024 * 1024;
 
-/// The file that stores the operating system's boot id from the node's last run.
-const BOOT_FILE: &str = "node.boot";
-
-/// The value that `BOOT_FILE` holds instead of a boot id after a clean shutdown in which all logs
-/// were synced.
+/// The value that `BOOT_FILE` holds after a clean shutdown in which all logs were synced.
 const STOPPED: &[u8] = b"stopped";
 
 /// The open logs of replicas that are offline while they catch up. Peers may query and read them.
@@ -50,9 +51,9 @@ impl CatchUpLogs {
 
 impl Node {
     /// Detects a possible power loss: the node's last run ended without a clean shutdown, and the
-    /// machine has rebooted since. In that case, logs that ack writes before fsync may have lost
-    /// entries. This marks those logs, so that their replicas catch up before they open. Call this
-    /// before opening any Raft group.
+    /// machine has rebooted or the file system was mounted again since. Logs that ack writes before
+    /// fsync may then have lost entries. This marks those logs, so that their replicas catch up before
+    /// they open. Call this before opening any Raft group.
     pub(in crate::node) async fn detect_power_loss(&self) -> Result<(), Error> {
         let (env, boot) = (self.log_env(), self.shared.env.boot.clone());
         let path = self.shared.config.data_dir.join(BOOT_FILE);
@@ -85,8 +86,8 @@ impl Node {
             0 => {}
             groups => warn!(
                 groups,
-                "the machine rebooted without a clean broker shutdown: replicas that ack before \
-                 fsync may have lost records, and stay offline until they have caught up"
+                "the broker did not shut down cleanly, and its unsynced writes may be gone: replicas \
+                 that ack before fsync stay offline until they have caught up"
             ),
         }
         Ok(())
@@ -128,6 +129,7 @@ impl Node {
             let peer = self.shared.peers.get(*voter);
             // Ask each voter for the rest of its log. Only the leader accepts such a request.
             let Ok(reading) = LogStream::open(&peer, group, from, None).await else { continue };
+            self.shared.peers.waits.clear(group, Loss::UnsyncedWrites);
             if reading.start.is_some() {
                 self.close_catch_up_log(group).await?;
                 let env = self.log_env();
@@ -142,11 +144,11 @@ impl Node {
             return self.copy_tail(&log, &peer, reading, None).await;
         }
         let Some((node, last)) = self.find_best_log(group, last, &others, &configs).await? else {
-            warn!(%group, ?last, "a majority of replicas lost power: continuing from the local log");
+            warn!(%group, ?last, "found no leader with a quorum: continuing from the local log, which is the most up to date");
             self.finish(&log).await?;
             return Ok(RepairStats::default());
         };
-        warn!(%group, %node, ?last, "a majority of replicas lost power: continuing from another replica's log");
+        warn!(%group, %node, ?last, "found no leader with a quorum: continuing from the most up-to-date log");
         let peer = self.shared.peers.get(node);
         let until = Some(last.index.next());
         let reading = LogStream::open(&peer, group, from, until).await?;
@@ -207,6 +209,7 @@ impl Node {
 
     /// Closes a log that was opened to catch up, if it is open, and waits for its I/O to finish.
     pub(in crate::node) async fn close_catch_up_log(&self, group: RaftGroupId) -> io::Result<()> {
+        self.shared.peers.waits.clear(group, Loss::UnsyncedWrites);
         if self.shared.behind.find(group).is_none() {
             return Ok(());
         }
@@ -283,8 +286,8 @@ impl Node {
     /// log. Returns `None` if no voter's log is ahead of it.
     ///
     /// # Errors
-    /// A voter that was neither declared lost nor replaced is unreachable, or enough replicas are
-    /// online to elect a leader.
+    /// An absent voter may have entries that this replica acked, or enough replicas are online to
+    /// elect a leader.
     async fn find_best_log(
         &self,
         group: RaftGroupId,
@@ -292,35 +295,53 @@ impl Node {
         others: &BTreeSet<NodeId>,
         configs: &[BTreeSet<NodeId>],
     ) -> Result<Option<(NodeId, LogPosition)>, RepairError> {
-        let lost = self.lost();
-        let mut serving = BTreeSet::new();
-        let mut best = None;
-        for voter in
-            others.difference(&lost).filter(|voter| !self.shared.peers.is_replaced(**voter))
-        {
-            let statuses = self.survey(*voter, &BTreeSet::new(), None, &[group]).await;
-            let statuses = statuses.map_err(|err| RepairError::NoHelp(err.to_string()))?;
-            let status = statuses.get(&group).ok_or_else(|| {
-                RepairError::NoHelp(format!("node {voter} did not report its log position"))
-            })?;
-            // Give up if that voter's replica is corrupt or not open yet. Its log position is
-            // unknown, and it may have the most up-to-date log.
-            if status.is_out && !status.is_behind {
-                return Err(RepairError::NoHelp(format!(
-                    "the replica on node {voter} is offline, so its log position is unknown"
-                )));
-            }
-            if !status.is_out {
-                serving.insert(*voter);
-            }
-            if status.last > best.map_or(mine, |(_, last)| Some(last)) {
-                best = status.last.map(|last| (*voter, last));
-            }
-        }
-        if configs.iter().all(|voters| voters.intersection(&serving).count() * 2 > voters.len()) {
+        let peers = &self.shared.peers;
+        let statuses = self.log_statuses(group, others).await;
+        let is_quorum = |includes: &dyn Fn(&NodeId) -> bool| {
+            configs.iter().all(|all| all.iter().filter(|it| includes(it)).count() * 2 > all.len())
+        };
+        // A replica whose votes are restricted may be waiting for this one.
+        let can_elect = is_quorum(&|voter| {
+            statuses.get(voter).is_some_and(|status| !status.is_out && !status.is_restricted)
+        });
+        // The leader of this replica's last term has every entry that this replica acked.
+        let term = self.log_status(group).map(|own| own.term);
+        let has_leader = statuses.values().any(|it| it.leads.is_some() && it.leads == term);
+        let mut absent = others.clone();
+        absent.retain(|voter| {
+            !has_leader && !statuses.contains_key(voter) && !peers.is_given_up(*voter)
+        });
+        let is_blocked =
+            !can_elect && is_quorum(&|voter| *voter == self.id() || statuses.contains_key(voter));
+        let awaited = if is_blocked { absent.clone() } else { BTreeSet::new() };
+        peers.publish_wait(group, Loss::UnsyncedWrites, awaited);
+        if can_elect {
             return Err(RepairError::NoHelp("no leader has been elected yet".to_owned()));
         }
-        Ok(best)
+        if let Some(voter) = absent.first() {
+            return Err(RepairError::NoHelp(format!(
+                "the replica on broker {} is offline, and may have the most up-to-date log",
+                voter.broker
+            )));
+        }
+        let logs = statuses.iter().filter_map(|(voter, status)| Some((*voter, status.last?)));
+        Ok(logs.filter(|(_, last)| Some(*last) > mine).max_by_key(|(_, last)| *last))
+    }
+
+    /// Returns the status of each of `voters` that responds and knows where its log ends. A replica
+    /// that is corrupt or not open yet does not.
+    async fn log_statuses(
+        &self,
+        group: RaftGroupId,
+        voters: &BTreeSet<NodeId>,
+    ) -> BTreeMap<NodeId, LogStatus> {
+        let mut statuses = BTreeMap::new();
+        for voter in voters {
+            let surveyed = self.survey(*voter, &BTreeSet::new(), None, &[group]).await;
+            let status = surveyed.ok().and_then(|mut statuses| statuses.remove(&group));
+            statuses.extend(status.filter(|it| !it.is_out || it.is_behind).map(|it| (*voter, it)));
+        }
+        statuses
     }
 }
 

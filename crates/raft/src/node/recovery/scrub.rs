@@ -471,7 +471,7 @@ impl Shared {
         matches!(self.blocking(move || log.restore_checkpoint(segment)).await, Ok(Ok(true)))
     }
 
-    async fn request_quarantine(&self, group: RaftGroupId, reason: String) {
+    pub(super) async fn request_quarantine(&self, group: RaftGroupId, reason: String) {
         if self.scrubber.quarantines.send(QuarantineRequest { group, reason }).await.is_err() {
             warn!(%group, "corrupt replica is not being repaired");
         }

@@ -27,6 +27,7 @@ use tracing::warn;
 
 use crate::link::wire;
 use crate::node::{Node, Shared};
+use crate::replica::leadership::Role;
 
 /// Why an unsafe recovery was rejected or failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +58,10 @@ pub struct LogStatus {
     pub is_out: bool,
     /// Whether the replica must catch up after a power loss.
     pub is_behind: bool,
+    /// Whether the replica is open, but its votes are restricted because it may have lost entries.
+    pub is_restricted: bool,
+    /// The term in which the replica leads, if it does.
+    pub leads: Option<Term>,
 }
 
 impl Node {
@@ -114,9 +119,16 @@ impl Node {
         let read = |standing: v1::GroupStanding| {
             let group =
                 wire::group(&standing.group).map_err(|err| RecoverError(err.to_string()))?;
-            let last = standing.last.map(wire::position_in);
-            let (term, is_out, is_behind) = (Term(standing.term), standing.out, standing.behind);
-            Ok((group, LogStatus { last, term, is_out, is_behind, ..LogStatus::default() }))
+            let status = LogStatus {
+                last: standing.last.map(wire::position_in),
+                term: Term(standing.term),
+                is_out: standing.out,
+                is_behind: standing.behind,
+                is_restricted: standing.restricted,
+                leads: standing.leader_term.map(Term),
+                ..LogStatus::default()
+            };
+            Ok((group, status))
         };
         response.into_inner().standings.into_iter().map(read).collect()
     }
@@ -234,14 +246,28 @@ impl Shared {
     fn log_status(&self, group: RaftGroupId) -> Option<LogStatus> {
         let record = self.votes.get(group).filter(|record| !record.deleted)?;
         let term = record.vote.map_or(Term(0), |vote| vote.term);
-        let open = self.log_of(group);
+        let open = self.replica(group);
         let is_out = open.is_none();
-        let log = open.or_else(|| self.behind.find(group));
+        let is_restricted = open.as_ref().is_some_and(|replica| replica.may_campaign().is_err());
+        // Read the role before the log, so that the position is not older than the leadership.
+        let leadership = open.as_ref().map(|replica| *replica.leadership.borrow());
+        let leads = leadership.filter(|now| now.role == Role::Leader).map(|now| now.term);
+        let log = open.map(|replica| Arc::clone(&replica.log)).or_else(|| self.behind.find(group));
         let Some(log) = log else {
             return Some(LogStatus { term, is_out, ..LogStatus::default() });
         };
         let LogTail { last, next_offset, append_time, .. } = log.log_tail();
-        Some(LogStatus { last, next_offset, append_time, term, is_out, is_behind: is_out })
+        let is_behind = is_out;
+        Some(LogStatus {
+            last,
+            next_offset,
+            append_time,
+            term,
+            is_out,
+            is_behind,
+            is_restricted,
+            leads,
+        })
     }
 
     fn lock_recovery(&self, by: NodeId, within: Duration) -> Result<(), RecoverError> {
@@ -308,6 +334,8 @@ impl Shared {
                 term: standing.term.0,
                 out: standing.is_out,
                 behind: standing.is_behind,
+                restricted: standing.is_restricted,
+                leader_term: standing.leads.map(|term| term.0),
             });
         }
         Ok(v1::SurveyResponse { standings })

@@ -276,6 +276,7 @@ pub(super) fn rows() -> Vec<Row> {
         "AlterClusterSettings" Admin.alter_cluster_settings(AlterClusterSettingsRequest::default()), [on_cluster(AlterConfigs)];
         "DrainBroker" Admin.drain_broker(DrainBrokerRequest::default()), alter;
         "RemoveBroker" Admin.remove_broker(RemoveBrokerRequest::default()), alter;
+        "StopWaiting" Brokers.stop_waiting(StopWaitingRequest::default()), alter;
         "ReplaceBroker" Brokers.replace_broker(ReplaceBrokerRequest::default()), alter;
         "FinalizeUpgrade" Admin.finalize_upgrade(FinalizeUpgradeRequest::default()), alter;
         "ClusterHealth" Admin.cluster_health(ClusterHealthRequest {}), describe;
