@@ -104,6 +104,7 @@ fn focus(canary: Canary) -> &'static str {
         Canary::SnapshotWithoutRecords | Canary::CopyNotReserved => "--only-compaction",
         Canary::MovesWithoutRoom => "--only-balancer",
         Canary::UnknownProducerAccepted => "--only-forgotten",
+        Canary::TornTailTimesOut => "--only-torn",
         _ => "",
     }
 }

@@ -317,9 +317,9 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings 
     settings.remote.url = plan.tiering.then(|| "file:///simulated".to_owned());
     settings.remote.delete_after = Span::ms(2_000);
     settings.remote.offsets_every = Span::ms(5_000);
+    settings.security.insecure = true;
     if plan.kafka.is_some() || plan.mirror || plan.forgets_producers {
         settings.kafka.bind = Some(at("0.0.0.0", kafka::PORT));
-        settings.security.insecure = true;
         settings.kafka.advertised = Some(at(&host(id), kafka::PORT));
         settings.kafka.group_initial_rebalance_delay = Span::ms(500);
         settings.kafka.group_session_timeout = Span(SESSION);

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use tidelog_log::sim::{Action, CrashPlan, Fault as DiskFault, Image};
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, PartitionId};
 use turmoil::Sim;
 
 use crate::cluster::{CLIENTS, Machine, free_min, host};
@@ -78,6 +78,9 @@ pub(crate) enum Kind {
     LowDisk,
     /// The broker receives from the other brokers at a low rate.
     SlowLink,
+    /// The machine loses power, and a bit flips in its copy of the last acknowledged record of partition
+    /// 0. Recovery can rarely tell that from a torn write.
+    TornAck,
 }
 
 impl Kind {
@@ -106,7 +109,7 @@ impl Kind {
 
     /// Whether the fault destroys a copy of some data.
     pub(crate) fn is_lasting(self) -> bool {
-        self == Self::LostFile || Self::LASTING.contains(&self)
+        matches!(self, Self::LostFile | Self::TornAck) || Self::LASTING.contains(&self)
     }
 
     /// Whether the fault has an effect only if the disk or cluster is used while it lasts.
@@ -446,6 +449,14 @@ fn begin(
             };
             observer.rotted(fault.broker, group);
         }
+        Kind::TornAck => {
+            machine.lose_power(sim, CrashPlan::KeepAll);
+            let acked = observer.acked_last(PartitionId(0));
+            if !acked.is_some_and(|value| rot::flip_record(&machine.disk, &value)) {
+                machine.start(sim);
+                return false;
+            }
+        }
         Kind::LostFile => machine.kill(sim),
         Kind::SmallDisk => {
             let reserve = free_min(fault.broker);
@@ -465,7 +476,7 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
     let name = host(fault.broker);
     let machine = &mut machines[fault.broker as usize - 1];
     match fault.kind {
-        Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::Rot | Kind::LostFile => {
+        Kind::Kill | Kind::PowerLoss | Kind::Wipe | Kind::Rot | Kind::LostFile | Kind::TornAck => {
             machine.start(sim)
         }
         Kind::PowerLossAtOperation => {

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_log::disk::read_all;
-use tidelog_types::{BrokerId, Term};
+use tidelog_types::{BrokerId, PartitionId, Term};
 
 use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
+use crate::faults::Kind;
 use crate::history::Shared;
 use crate::invariants::rot_is_found::Rotten;
 use crate::invariants::{
-    leaders_have_durable_votes, votes_cover_the_log, votes_never_go_back, wiped_brokers_stay_out,
+    leaders_have_durable_votes, stored_acks_are_never_given_up, votes_cover_the_log,
+    votes_never_go_back, wiped_brokers_stay_out,
 };
 use crate::plan::Plan;
 use crate::trace::Trace;
@@ -46,6 +48,8 @@ pub(crate) struct Observer {
     forgetful: Option<u32>,
     /// The latest leader of each Raft group.
     leaders: BTreeMap<String, BrokerId>,
+    /// The highest term in which each Raft group has had a leader.
+    terms: BTreeMap<String, Term>,
     /// The broker that lost its disk, and the votes that were on it.
     wiped: Option<(u32, Votes)>,
     /// The replicas that were corrupted.
@@ -74,6 +78,7 @@ impl Observer {
             space_at: Duration::ZERO,
             forgetful: None,
             leaders,
+            terms: BTreeMap::new(),
             wiped,
             rotten,
             plan,
@@ -107,6 +112,11 @@ impl Observer {
     /// Records that the log of `group` on `broker` was corrupted.
     pub(crate) fn rotted(&mut self, broker: u32, group: String) {
         self.rotten.insert((broker, group), self.trace.look(str::len));
+    }
+
+    /// The value of the last acknowledged record in `partition` of the main topic.
+    pub(crate) fn acked_last(&self, partition: PartitionId) -> Option<String> {
+        self.history.lock().acked_last.get(&partition).map(|(_, value)| value.clone())
     }
 
     /// The replicas that must detect corruption and be quarantined.
@@ -143,6 +153,7 @@ impl Observer {
             let enough = self.plan.voters_min(&group) / 2 + 1;
             let found = leaders_have_durable_votes::check((leader, &group, term), &votes, enough);
             self.history.note("leaders_have_durable_votes", found);
+            self.check_stored_acks(leader, &group, term);
             self.leaders.insert(group, leader);
         }
         if logs_due {
@@ -154,6 +165,30 @@ impl Observer {
                 self.history.note("votes_cover_the_log", found);
             }
         }
+    }
+
+    /// Checks that a new leader has the last acknowledged record. No disk has that value in a Raft
+    /// group of another topic, so those pass.
+    fn check_stored_acks(&mut self, leader: BrokerId, group: &str, term: Term) {
+        let highest = self.terms.entry(group.to_owned()).or_insert(term);
+        *highest = term.max(*highest);
+        // Delayed votes can elect a leader after its successor. And a leader rightly lacks a record
+        // that it has evicted, or that it is about to repair.
+        let needs_repair = |kind| matches!(kind, Kind::Decay | Kind::LostFile);
+        if term < *highest
+            || self.plan.tiering
+            || self.plan.faults.iter().any(|fault| needs_repair(fault.kind))
+        {
+            return;
+        }
+        let partition = group.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
+        let Some(acked) = partition.and_then(|number| self.acked_last(PartitionId(number))) else {
+            return;
+        };
+        let given_up = self.history.lock().torn_tail_waits.given_up.clone();
+        let found =
+            stored_acks_are_never_given_up::check(&self.disks, (leader, group), &acked, &given_up);
+        self.history.note("stored_acks_are_never_given_up", found);
     }
 
     /// Returns the leaders elected since the last call.

@@ -1,7 +1,8 @@
-//! Injects bit flips at positions where the broker must detect them.
+//! Injects bit flips at positions where the broker must detect them, or must ask its peers.
 
 use std::path::{Path, PathBuf};
 
+use memchr::memmem;
 use tidelog_log::disk::Disk;
 use tidelog_log::dump;
 use tidelog_log::sim::SimDisk;
@@ -50,6 +51,22 @@ pub(crate) fn decay(disk: &TracedDisk, most: u64, dice: &mut Dice) -> bool {
     let picked =
         (0..dice.within(1..most + 1)).filter_map(|_| Some(pick(&targets, dice)?.bit(dice)));
     let bits: Vec<_> = picked.collect();
+    !bits.is_empty() && disk.flip(&bits).is_ok()
+}
+
+/// Flips a bit in each copy of the record `value` on the `disk` of a stopped machine, in the segments
+/// and in the journal. Returns whether there was any.
+pub(crate) fn flip_record(disk: &TracedDisk, value: &str) -> bool {
+    let (image, data) = (disk.image(), Path::new(DATA_DIR));
+    let mut paths = Vec::from_iter(image.names(data).map(|name| data.join(name)));
+    for dir in paths.clone() {
+        paths.extend(image.names(&dir).map(|name| dir.join(name)));
+    }
+    let mut bits = Vec::new();
+    for path in paths {
+        let copies = memmem::find_iter(image.bytes(&path).unwrap_or_default(), value);
+        bits.extend(copies.map(|at| (path.clone(), at as u64 * 8)));
+    }
     !bits.is_empty() && disk.flip(&bits).is_ok()
 }
 

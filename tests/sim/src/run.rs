@@ -68,6 +68,9 @@ struct Arguments {
     /// Like --only-queues, for Kafka producers that a partition evicts, or whose topic is recreated
     #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "only_application", "only_balancer", "replace", "every_workload"])]
     only_forgotten: bool,
+    /// Corrupt an acked last write on one broker, while the only other broker that has it is down
+    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "only_application", "only_balancer", "only_forgotten", "replace", "every_workload"])]
+    only_torn: bool,
     /// Wipe a disk in every seed, and replace that broker under further faults
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined"])]
     replace: bool,
@@ -138,6 +141,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = flag.or(arguments.only_application.then_some("--only-application"));
     let flag = flag.or(arguments.only_balancer.then_some("--only-balancer"));
     let flag = flag.or(arguments.only_forgotten.then_some("--only-forgotten"));
+    let flag = flag.or(arguments.only_torn.then_some("--only-torn"));
     let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     outcome.tell();
@@ -176,6 +180,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_balancer();
     } else if arguments.only_forgotten {
         plan.focus_on_forgotten_producers();
+    } else if arguments.only_torn {
+        plan.focus_on_torn_tails();
     } else if arguments.replace {
         plan.add_replacement();
     }

@@ -325,6 +325,7 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         let mut clients = JoinSet::new();
         clients.spawn_local(stage.clone().operate());
         clients.spawn_local(stage.clone().name_waiting_topics());
+        clients.spawn_local(stage.clone().end_waits());
         let kafka = stage.plan.kafka;
         match kafka {
             Some(roles) if roles.tails => clients.spawn_local(stage.clone().read_with_kafka()),

@@ -1,12 +1,12 @@
 //! Accounts for the one outage that may outlast the healing of all faults.
 //!
 //! A wiped disk never returns, and a quarantined replica returns only once there is a leader. A
-//! replica with a torn tail waits for such a voter until a timeout, and its Raft group has no leader
-//! meanwhile (see "Torn tails" in `docs/guarantees.md`).
+//! replica with a torn tail waits for such a voter, and its Raft group has no leader until the operator
+//! ends the wait (see "Torn tails" in `docs/guarantees.md`).
 //!
 //! The wait skips no check. Each availability check states which Raft groups it [`Needs`], and its
-//! time limit starts when those have stopped waiting. A wait for any other voter, or beyond the
-//! documented timeout, excuses nothing.
+//! time limit starts when those have stopped waiting. The operator ends no wait for any other voter,
+//! and such a wait excuses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,21 +20,20 @@ use crate::cluster::COORDINATORS;
 use crate::combined::{DEAD_MIXED, MIXED};
 use crate::history::Shared;
 use crate::hooks::HOOKS;
-use crate::keys::REGISTERS;
+use crate::keys::{PROFILES, REGISTERS};
 use crate::queues::{DEAD_JOBS, JOBS};
 use crate::transactions::{ACCOUNTS, COPIES};
 use crate::trimming::LEDGER;
 use crate::viewing::VIEW;
 use crate::workload::{Failure, LOOK, OPERATOR_PATIENCE, Stage, TOPIC, now};
 
-/// The documented timeout of 36 s, plus one of the replica's polls.
-const WAIT_MAX: Duration = Duration::from_secs(37);
+/// The latest end of a wait after healing. It leaves time for the brokers to restart, and for the
+/// operator to act.
+const AFTER_HEALING_MAX: Duration = Duration::from_secs(25);
 
-/// The latest end of a wait after healing. It leaves time for the brokers to restart.
-const AFTER_HEALING_MAX: Duration = Duration::from_secs(40);
-
-const TOPICS: [&str; 10] =
-    [TOPIC, VIEW, LEDGER, ACCOUNTS, COPIES, JOBS, DEAD_JOBS, REGISTERS, MIXED, DEAD_MIXED];
+const TOPICS: [&str; 11] = [
+    TOPIC, VIEW, LEDGER, ACCOUNTS, COPIES, JOBS, DEAD_JOBS, REGISTERS, PROFILES, MIXED, DEAD_MIXED,
+];
 
 /// The Raft groups that a check depends on. Every check also depends on the metadata.
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +82,10 @@ pub(crate) struct TornTailWaits {
     /// When each Raft group was last seen in an excused wait after healing.
     last_seen: BTreeMap<RaftGroupId, Duration>,
     names: BTreeMap<TopicId, &'static str>,
+    /// The brokers of the excused waits since the operator's last look.
+    awaited: BTreeSet<BrokerId>,
+    /// The brokers whose records the operator has given up.
+    pub(crate) given_up: BTreeSet<BrokerId>,
 }
 
 impl TornTailWaits {
@@ -102,13 +105,14 @@ impl TornTailWaits {
             Event::RepairAttempt { node, group } => {
                 self.quarantined.insert((node, group));
             }
-            Event::TornTailWait { group, absent, waited } => {
-                let cannot_return = |voter: &NodeId| {
+            Event::Wait { group, mut absent } => {
+                absent.retain(|voter| {
                     self.wiped.is_some_and(|wiped| *voter == NodeId::new(wiped.0, 1))
                         || self.quarantined.contains(&(*voter, group))
-                };
-                if waited <= WAIT_MAX && absent.iter().any(cannot_return) {
+                });
+                if !absent.is_empty() {
                     self.last_seen.insert(group, now);
+                    self.awaited.extend(absent.iter().map(|voter| voter.broker));
                 }
             }
             _ => {}
@@ -135,6 +139,22 @@ impl TornTailWaits {
 }
 
 impl Stage {
+    /// Ends the waits for voters that cannot return, as the runbook says.
+    pub(crate) async fn end_waits(self) -> Result<(), Failure> {
+        sleep(self.plan.heal).await;
+        while now() < self.plan.end || !self.is_well(now(), Needs::Everything) {
+            sleep(LOOK * 20).await;
+            let awaited = std::mem::take(&mut self.history.lock().torn_tail_waits.awaited);
+            for broker in awaited {
+                let admin = self.client("wait-ender").await.admin();
+                self.history.lock().torn_tail_waits.given_up.insert(broker);
+                let ended = timeout(OPERATOR_PATIENCE * 3, admin.stop_waiting(broker)).await;
+                self.trace.line(format_args!("operator stops waiting for {broker}: {ended:?}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Looks up the names of the topics whose partitions wait, because events have only their ids.
     pub(crate) async fn name_waiting_topics(self) -> Result<(), Failure> {
         let lacks_a_name = || self.history.lock().torn_tail_waits.lacks_a_name();
@@ -179,9 +199,7 @@ mod tests {
     /// Reports that `group` has waited for the broker `absent` from second `from` to second `to`.
     fn wait(waits: &mut TornTailWaits, group: RaftGroupId, absent: u32, (from, to): (u64, u64)) {
         for second in from..=to {
-            let (absent, waited) =
-                (vec![NodeId::new(absent, 1)], Duration::from_secs(second - from));
-            let event = Event::TornTailWait { group, absent, waited };
+            let event = Event::Wait { group, absent: vec![NodeId::new(absent, 1)] };
             waits.record(event, Duration::from_secs(second), HEAL);
         }
     }
@@ -193,9 +211,9 @@ mod tests {
     #[test]
     fn a_wait_excuses_only_the_checks_that_need_its_raft_group() {
         let mut waits = with_broker_3_wiped();
-        wait(&mut waits, partition(ORDERS, 1), 3, (41, 70));
+        wait(&mut waits, partition(ORDERS, 1), 3, (41, 60));
         for needs in [Needs::Partition(PartitionId(1)), Needs::MAIN_TOPIC, Needs::Group("a")] {
-            assert_eq!(excused(&waits, needs), Some(70), "{needs:?}");
+            assert_eq!(excused(&waits, needs), Some(60), "{needs:?}");
         }
         let others =
             [Needs::Partition(PartitionId(0)), Needs::Topics(&[JOBS]), Needs::Transactions];
@@ -210,16 +228,16 @@ mod tests {
     fn a_coordinators_wait_excuses_only_its_own_groups() {
         let mut waits = with_broker_3_wiped();
         let coordinator = |id: &str| partition_for_key(id.as_bytes(), COORDINATORS);
-        wait(&mut waits, partition(TopicId::CONSUMER_GROUPS, coordinator("a")), 3, (41, 70));
+        wait(&mut waits, partition(TopicId::CONSUMER_GROUPS, coordinator("a")), 3, (41, 60));
         let other = ["b", "c", "d", "e"].into_iter().find(|id| coordinator(id) != coordinator("a"));
-        assert_eq!(excused(&waits, Needs::Group("a")), Some(70));
+        assert_eq!(excused(&waits, Needs::Group("a")), Some(60));
         assert_eq!(excused(&waits, Needs::Group(other.unwrap())), None);
         assert_eq!(excused(&waits, Needs::MAIN_TOPIC), None);
     }
 
     #[test]
-    fn a_wait_is_excused_only_for_the_documented_time() {
-        for (span, expected) in [((1, 39), None), ((20, 90), Some(57)), ((60, 96), Some(79))] {
+    fn a_wait_is_excused_only_until_the_operator_has_had_time_to_end_it() {
+        for (span, expected) in [((1, 39), None), ((20, 50), Some(50)), ((60, 96), Some(64))] {
             let mut waits = with_broker_3_wiped();
             wait(&mut waits, partition(ORDERS, 0), 3, span);
             assert_eq!(excused(&waits, Needs::Everything), expected, "{span:?}");
@@ -232,9 +250,9 @@ mod tests {
         let node = NodeId::new(2, 1);
         waits.record(Event::RepairAttempt { node, group: partition(ORDERS, 1) }, HEAL, HEAL);
         wait(&mut waits, group, 2, (41, 70));
-        assert_eq!(waits.count(), 0);
+        assert_eq!((waits.count(), waits.awaited.len()), (0, 0));
         waits.record(Event::RepairAttempt { node, group }, HEAL, HEAL);
         wait(&mut waits, group, 2, (41, 70));
-        assert_eq!(waits.count(), 1);
+        assert_eq!((waits.count(), waits.awaited), (1, [BrokerId(2)].into()));
     }
 }

@@ -30,6 +30,7 @@ pub(crate) mod records_stand_once;
 pub(crate) mod replicas_agree;
 pub(crate) mod replicas_hold_the_retained;
 pub(crate) mod rot_is_found;
+pub(crate) mod stored_acks_are_never_given_up;
 pub(crate) mod the_removed_hold_nothing;
 pub(crate) mod trims_spare_the_rest;
 pub(crate) mod views_hold_the_newest;

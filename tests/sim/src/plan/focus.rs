@@ -18,6 +18,33 @@ impl Plan {
         (self.probe, self.faults) = (Duration::from_millis(250), Vec::new());
     }
 
+    /// Leaves an acked record intact on only one of three disks, and keeps that broker down while the
+    /// other two could elect a leader. In a long run, that outlasts any plausible timeout.
+    pub(crate) fn focus_on_torn_tails(&mut self) {
+        self.focus_on_application();
+        // With small, frequent writes, the last ack is rarely recorded as synced.
+        (self.powerless, self.lulls, self.round_max, self.pause_ms_max) = (None, false, 4, 20);
+        let mut dice = Dice::new(self.seed, "torn tails");
+        let first = dice.within(0..3) as u32;
+        let [stale, torn, holder] = [0, 1, 2].map(|after| (first + after) % 3 + 1);
+        let at = FAULTS_FROM + dice.ms(2_000..4_000);
+        let wait = self.heal.saturating_sub(at);
+        let schedule = [
+            (Kind::Kill, stale, FAULTS_FROM, at - FAULTS_FROM + dice.ms(50..1_000)),
+            (Kind::TornAck, torn, at, dice.ms(50..1_000)),
+            (Kind::Kill, holder, at, wait * dice.within(50..100) as u32 / 100),
+            // After a second recovery, only the marker file tells of the torn tail.
+            (Kind::PowerLoss, dice.pick(&[torn, stale]), at + wait / 4, dice.ms(50..1_000)),
+        ];
+        let fault = |(kind, broker, at, lasts)| Fault {
+            broker,
+            lasts,
+            aim: None,
+            ..self.fault(at, &[kind], &mut dice)
+        };
+        self.faults = schedule.map(fault).into();
+    }
+
     /// Keeps the cluster and the faults, but runs only a queue and a light load of plain records.
     pub(crate) fn focus_on_queues(&mut self) {
         (self.groups, self.views, self.trims, self.transactions) = (false, false, false, false);
