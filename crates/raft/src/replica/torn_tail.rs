@@ -31,8 +31,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_log::NewEntry;
-use tidelog_types::canary::{Canary, planted};
-use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
+use tidelog_types::{LogIndex, LogPosition, NodeId, Term, canary};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tracing::{debug, info, warn};
@@ -157,7 +156,7 @@ impl Replica {
                     }
                 }
             }
-            if planted(Canary::TornTailTimesOut) && begun.elapsed() >= CANARY_TIMEOUT {
+            if canary!(TornTailTimesOut) && begun.elapsed() >= CANARY_TIMEOUT {
                 self.barrier.lower_requirement(loss, None);
             }
             let Some(required) = self.barrier.unmet_requirement(loss, &self.log) else {
