@@ -159,9 +159,13 @@ async fn replacing_the_awaited_broker_ends_the_wait() {
     fs::remove_dir_all(stage.cluster.broker(holder).data_dir()).unwrap();
     stage.cluster.broker_mut(holder).start().unwrap();
     let (bootstrap, holder) = (stage.cluster.bootstrap().join(","), holder.to_string());
-    until("health advises the replacement", async || {
-        run(&["cluster", "health", "-b", &bootstrap]).stdout.contains("tidelog cluster replace")
-    })
+    until(
+        "only the waiting partition is offline, and health advises the replacement",
+        async || {
+            let text = run(&["cluster", "health", "-b", &bootstrap]).stdout;
+            text.contains(": 1 offline") && text.contains("tidelog cluster replace")
+        },
+    )
     .await;
     run(&["cluster", "replace", &holder, "-y", "-b", &bootstrap]).succeeded();
     run_with(&["produce", TOPIC, "-p", "0", "-b", &bootstrap], b"last\n").succeeded();
