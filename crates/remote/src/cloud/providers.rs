@@ -57,7 +57,11 @@ pub(super) fn azure(
 }
 
 pub(super) fn gcs(config: &CloudConfig, bucket: &str, credentials: Credentials) -> Result<Backend> {
-    let builder = gcs_builder(credentials).with_bucket_name(bucket).with_retry(retry());
+    let builder = gcs_builder(credentials)
+        // A bulk delete goes to the JSON API, whose responses `responses` does not accept.
+        .with_disable_bulk_delete(true)
+        .with_bucket_name(bucket)
+        .with_retry(retry());
     let builder = config.endpoint.iter().fold(builder, |builder, url| builder.with_base_url(url));
     let identity = builder.clone().with_http_connector(IdentityConnector::new(config)).build()?;
     builder
