@@ -9,6 +9,8 @@ from harness.processes import TIMEOUT_S, free_port
 from kafka.protocol.metadata import ApiVersionsResponse
 from kafka.protocol.sasl import SaslAuthenticateResponse, SaslHandshakeResponse
 
+from .sites import Site
+
 pytestmark = pytest.mark.tidelog_only
 
 
@@ -43,6 +45,38 @@ def test_a_mistake_in_the_file_is_named(site, text, cause):
         "grpc": site.listeners["client"][1],
     }
     assert cause in refusal(site, text.format(closed=f"127.0.0.1:{free_port()}", **addresses))
+
+
+LOGIN = "username = 'u'\npassword = 's3cret'\n"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "bootstrap = ['{far}']\n[sasl]\nmechanism = 'PLAIN'\n{login}",
+        "bootstrap = ['{far}']\n[sasl]\nmechanism = 'OAUTHBEARER'\ntoken_file = 'mirror.jwt'",
+        "bootstrap = ['{own}']\n[sasl]\nmechanism = 'OAUTHBEARER'\n{login}token_url = 'http://{far}'",
+        "bootstrap = ['{own}']\n[sasl]\nmechanism = 'SCRAM-SHA-256'\n{login}[tidelog]\nbootstrap = ['{far}']",
+    ],
+)
+def test_a_secret_is_not_sent_in_plaintext(site, text):
+    (site.folder / "mirror.jwt").write_text("s3cret\n")
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        # This address leads to the server, but is not a loopback address.
+        far = f"0.0.0.0:{server.getsockname()[1]}"
+        message = refusal(site, text.format(far=far, own=site.addresses[1], login=LOGIN))
+        assert f"refusing to send a token or password to {far} in plaintext" in message
+        server.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            server.accept()
+
+
+def test_a_registrys_password_is_not_sent_in_plaintext(site, tmp_path, pytestconfig):
+    with Site(tmp_path, pytestconfig.getoption("binary"), ["registry"], size=1) as source:
+        far = source.listeners["registry"][1].replace("127.0.0.1", "0.0.0.0")
+        file = f"bootstrap = ['{source.addresses[1]}']\n[registry]\nurl = 'http://{far}'\n{LOGIN}"
+        message = refusal(site, file, "--topics", ".*", "--schemas")
+        assert f"{far} in plaintext: use https:// in registry.url" in message
 
 
 def test_a_mistake_in_the_command_is_named(site):

@@ -164,6 +164,35 @@ def test_only_the_proxy_sees_its_password(gateway, certificates, proxy, probe):
     assert "HOST:PORT" in probe(gateway, "server --print-config", proxy=f"{proxy.url}x")
 
 
+def test_a_proxys_login_needs_tls_beyond_loopback(gateway, certificates, proxy, probe):
+    # This address leads to the proxy, but is not a loopback address.
+    far = proxy.url.replace("127.0.0.1", "0.0.0.0")
+    assert "remote.proxy in plaintext" in probe(gateway, proxy=far)
+    assert not gateway.requests
+    with (
+        https(int(proxy.url.rpartition(":")[2]), certificates.server) as secure,
+        https(gateway.server_port, certificates.server) as store,
+    ):
+        url = secure.replace("//", f"//ann:{PASSWORD}@")
+        assert "certificate" in probe(gateway, proxy=url).partition("through the proxy")[2]
+        for endpoint in (gateway.endpoint, store):
+            assert WORKS in probe(gateway, proxy=url, ca=certificates.root.cert, endpoint=endpoint)
+        assert proxy.saw(store.replace("https://", "CONNECT "))
+
+
+@pytest.mark.parametrize("gateway", ["az"], indirect=True)
+def test_only_signatures_reach_the_store_in_plaintext(gateway, probe):
+    # This address leads to the gateway, but is not a loopback address.
+    far = gateway.endpoint.replace("127.0.0.1", "0.0.0.0")
+    assert WORKS in probe(gateway, endpoint=far)
+    gateway.requests.clear()
+    token = f"AZURE_STORAGE_SAS_TOKEN=sv=1&sig={PASSWORD}"
+    gateway.credentials.write_text(f"AZURE_STORAGE_ACCOUNT_NAME=shop\n{token}")
+    assert "in plaintext: use https:// in remote.endpoint" in probe(gateway, endpoint=far)
+    assert not gateway.requests
+    assert WORKS in probe(gateway)
+
+
 def test_proxy_variables_are_ignored(gateway, export, probe):
     names = ("http_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY")
     export(no_proxy="", NO_PROXY="", **dict.fromkeys(names, gateway.endpoint))

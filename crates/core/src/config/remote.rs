@@ -117,7 +117,7 @@ impl RemoteConfig {
 
 impl Value for Proxy {
     const TYPE: &'static str = "URL";
-    const HINT: Option<&'static str> = Some("http://HOST:PORT or http://USER:PASSWORD@HOST:PORT");
+    const HINT: Option<&'static str> = Some("http://HOST:PORT or https://USER:PASSWORD@HOST:PORT");
     const IS_SENSITIVE: bool = true;
 
     fn read(text: &str) -> Option<Self> {

@@ -86,6 +86,10 @@ impl CloudConfig {
                 "remote.endpoint must start with http:// or https://, and have no credentials and \
                  no query",
             ),
+            Ok(_) if self.proxy.as_ref().is_some_and(Proxy::exposes_login) => Some(
+                "refusing to send the login in remote.proxy in plaintext: use a proxy with \
+                 https://, a proxy on loopback, or one that needs no login",
+            ),
             Ok(_) if !self.kms_key.as_deref().is_none_or(is_word) => {
                 Some("remote.kms_key must be the id, the ARN or the alias of a key")
             }

@@ -15,6 +15,7 @@ use object_store::client::{
 
 use super::config::CloudConfig;
 use super::http::Pool;
+use super::plaintext;
 use super::responses::Expected;
 
 /// Sends requests to the store, and checks that the responses come from it.
@@ -59,6 +60,7 @@ impl HttpConnector for StoreConnector {
 #[async_trait::async_trait]
 impl HttpService for StoreConnector {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        plaintext::check_store(&request, self.pool.proxy()).map_err(refused)?;
         if request.method() == Method::PUT {
             self.checksum.add_to(&mut request).await?;
         }
@@ -118,6 +120,7 @@ impl HttpConnector for IdentityConnector {
 #[async_trait::async_trait]
 impl HttpService for IdentityConnector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        plaintext::check_identity(&request).map_err(refused)?;
         // Through a proxy, a metadata service would return the proxy's identity. Its address is
         // configurable, but the library sends it only GET and PUT.
         let is_exchange =
@@ -125,6 +128,10 @@ impl HttpService for IdentityConnector {
         let pool = if is_exchange { &self.tokens } else { &self.metadata };
         pool.send(request).await
     }
+}
+
+fn refused(reason: String) -> HttpError {
+    unsent(std::io::Error::other(reason))
 }
 
 fn unsent(err: impl std::error::Error + Send + Sync + 'static) -> HttpError {

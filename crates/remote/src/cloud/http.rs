@@ -18,6 +18,7 @@ use object_store::client::{
     HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
 };
 use tidelog_tls::ClientTls;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tower::util::BoxCloneSyncService;
@@ -39,6 +40,8 @@ pub(super) struct Pool {
 struct Dialer {
     roots: Roots,
     fallback: Option<Roots>,
+    /// The operating system's CAs, if `roots` has others. Only a proxy may use them then.
+    system: Option<Roots>,
     proxy: Option<Proxy>,
 }
 
@@ -48,6 +51,13 @@ struct Roots {
     /// Loaded with the first `https` address, so that plain HTTP needs no certificates.
     tls: OnceLock<ClientTls>,
 }
+
+/// A TCP connection, with any layers of TLS.
+pub(super) type Socket = Box<dyn Duplex>;
+
+pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 trait Io: Read + Write + Send {}
 
@@ -67,6 +77,7 @@ impl Pool {
         proxy: Option<Proxy>,
     ) -> Self {
         let dialer = Arc::new(Dialer {
+            system: ca.is_some().then(|| Roots { ca: None, tls: OnceLock::new() }),
             roots: Roots { ca, tls: OnceLock::new() },
             fallback: fallback_ca.map(|ca| Roots { ca: Some(ca), tls: OnceLock::new() }),
             proxy: proxy.clone(),
@@ -77,6 +88,10 @@ impl Pool {
             .pool_idle_timeout(IDLE_TIMEOUT)
             .build(BoxCloneSyncService::new(dial));
         Self { client, proxy }
+    }
+
+    pub(super) const fn proxy(&self) -> Option<&Proxy> {
+        self.proxy.as_ref()
     }
 
     pub(super) async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
@@ -113,35 +128,45 @@ impl Dialer {
     }
 
     async fn connect(&self, uri: &Uri) -> io::Result<Stream> {
-        let tcp = self.open(uri).await?;
-        if !is_secure(uri) {
-            let is_forwarded = self.proxy.is_some();
-            return Ok(Stream { io: Box::pin(TokioIo::new(tcp)), is_forwarded });
+        let mut socket = self.open(uri).await?;
+        if is_secure(uri) {
+            let host = address(uri).0;
+            socket = match (self.roots.handshake(host, socket).await, &self.fallback) {
+                (Err(err), Some(fallback)) => {
+                    fallback.handshake(host, self.open(uri).await?).await.map_err(|_| err)?
+                }
+                (result, _) => result?,
+            };
         }
-        match (self.roots.handshake(uri, tcp).await, &self.fallback) {
-            (Err(err), Some(fallback)) => {
-                let tcp = self.open(uri).await?;
-                fallback.handshake(uri, tcp).await.map_err(|_| err)
+        let is_forwarded = self.proxy.is_some() && !is_secure(uri);
+        Ok(Stream { io: Box::pin(TokioIo::new(socket)), is_forwarded })
+    }
+
+    async fn open(&self, uri: &Uri) -> io::Result<Socket> {
+        let Some(proxy) = &self.proxy else {
+            return unbuffered(TcpStream::connect(address(uri)).await?);
+        };
+        let socket = self.open_proxy(proxy).await?;
+        if is_secure(uri) { proxy.tunnel(socket, uri.clone()).await } else { Ok(socket) }
+    }
+
+    async fn open_proxy(&self, proxy: &Proxy) -> io::Result<Socket> {
+        let socket = unbuffered(proxy.connect().await?)?;
+        let Some(host) = proxy.tls_host() else { return Ok(socket) };
+        let other = self.fallback.as_ref().or(self.system.as_ref());
+        match (self.roots.handshake(host, socket).await, other) {
+            (Err(err), Some(other)) => {
+                let socket = unbuffered(proxy.connect().await?)?;
+                other.handshake(host, socket).await.map_err(|_| err)
             }
             (result, _) => result,
         }
     }
-
-    async fn open(&self, uri: &Uri) -> io::Result<TcpStream> {
-        let tcp = match &self.proxy {
-            Some(proxy) if is_secure(uri) => proxy.tunnel(uri.clone()).await?,
-            Some(proxy) => proxy.connect().await?,
-            None => TcpStream::connect(address(uri)).await?,
-        };
-        tcp.set_nodelay(true)?;
-        Ok(tcp)
-    }
 }
 
 impl Roots {
-    async fn handshake(&self, uri: &Uri, tcp: TcpStream) -> io::Result<Stream> {
-        let stream = self.tls()?.connect(address(uri).0, tcp).await?;
-        Ok(Stream { io: Box::pin(TokioIo::new(stream)), is_forwarded: false })
+    async fn handshake(&self, host: &str, socket: Socket) -> io::Result<Socket> {
+        Ok(Box::new(self.tls()?.connect(host, socket).await?))
     }
 
     fn tls(&self) -> io::Result<&ClientTls> {
@@ -185,6 +210,11 @@ impl Write for Stream {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.io.as_mut().poll_shutdown(cx)
     }
+}
+
+fn unbuffered(tcp: TcpStream) -> io::Result<Socket> {
+    tcp.set_nodelay(true)?;
+    Ok(Box::new(tcp))
 }
 
 fn is_secure(uri: &Uri) -> bool {

@@ -14,6 +14,7 @@ mod connectors;
 mod credentials;
 mod errors;
 mod http;
+mod plaintext;
 mod providers;
 mod proxy;
 mod responses;
@@ -75,7 +76,14 @@ impl CloudStore {
         let client = Arc::clone(&self.client);
         let attempt = async move {
             let path = name.clone();
-            let opening = spawn_blocking(move || client.locked().open(&path));
+            let opening = spawn_blocking(move || {
+                let mut client = client.locked();
+                let opened = client.open(&path)?;
+                if action == errors::WRITE {
+                    client.make_private(&path)?;
+                }
+                Ok(opened)
+            });
             let (store, path) = timeout(TIMEOUT, opening)
                 .await
                 .map_err(|_| errors::unavailable(action, no_response(TIMEOUT)))?

@@ -7,27 +7,33 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hyper::Uri;
 use hyper::header::{HeaderMap, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tower::Service;
 
-use super::http::AGENT;
+use super::http::{AGENT, Socket};
+use super::plaintext::is_loopback;
 
 /// An HTTP proxy. `Display` and `Debug` show `***` instead of its user name and password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proxy {
     host: String,
     port: u16,
+    has_tls: bool,
     authorization: Option<HeaderValue>,
 }
 
 impl Proxy {
-    /// Parses `http://[USER:PASSWORD@]HOST:PORT`, in which the login may be percent-encoded.
+    /// Parses `http[s]://[USER:PASSWORD@]HOST:PORT`, in which the login may be percent-encoded.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let rest = text.strip_prefix("http://")?.trim_end_matches('/');
+        let (has_tls, rest) = match text.split_once("://")? {
+            ("http", rest) => (false, rest),
+            ("https", rest) => (true, rest),
+            _ => return None,
+        };
+        let rest = rest.trim_end_matches('/');
         let (authorization, address) = match rest.rsplit_once('@') {
             Some((login, address)) => (Some(basic_authorization(login)?), address),
             None => (None, rest),
@@ -35,7 +41,7 @@ impl Proxy {
         let address: hyper::http::uri::Authority = address.parse().ok()?;
         let host = address.host().to_owned();
         let port = address.port_u16()?;
-        (!host.is_empty() && port != 0).then_some(Self { host, port, authorization })
+        (!host.is_empty() && port != 0).then_some(Self { host, port, has_tls, authorization })
     }
 
     /// Adds the login to a request that the proxy reads.
@@ -45,20 +51,37 @@ impl Proxy {
         }
     }
 
-    /// Opens a connection on which the proxy forwards plain HTTP requests.
+    /// Whether the proxy runs on this machine.
+    pub(super) fn is_local(&self) -> bool {
+        is_loopback(&self.host)
+    }
+
+    /// Whether its password would cross the network in plaintext.
+    pub(super) fn exposes_login(&self) -> bool {
+        self.authorization.is_some() && !self.has_tls && !self.is_local()
+    }
+
+    /// The host name for the TLS handshake, if the proxy has TLS.
+    pub(super) fn tls_host(&self) -> Option<&str> {
+        self.has_tls.then_some(self.host.as_str())
+    }
+
+    /// Opens a TCP connection to the proxy.
     pub(super) async fn connect(&self) -> io::Result<TcpStream> {
         let host = self.host.trim_matches(['[', ']']);
         TcpStream::connect((host, self.port)).await
     }
 
-    /// Opens a tunnel to an HTTPS server, with `CONNECT`.
-    pub(super) async fn tunnel(&self, server: Uri) -> io::Result<TcpStream> {
-        let address = format!("http://{}:{}", self.host, self.port);
-        let address = address.parse::<Uri>().map_err(io::Error::other)?;
+    /// Turns a connection to the proxy into a tunnel to an HTTPS server, with `CONNECT`.
+    pub(super) async fn tunnel(&self, socket: Socket, server: Uri) -> io::Result<Socket> {
         let mut headers = HeaderMap::new();
         headers.insert(USER_AGENT, HeaderValue::from_static(AGENT));
         self.authorize(&mut headers);
-        let opening = Tunnel::new(address, HttpConnector::new()).with_headers(headers).call(server);
+        let mut socket = Some(TokioIo::new(socket));
+        let connected = tower::service_fn(move |_: Uri| {
+            std::future::ready(socket.take().ok_or_else(|| io::Error::other("it is closed")))
+        });
+        let opening = Tunnel::new(Uri::default(), connected).with_headers(headers).call(server);
         opening.await.map(TokioIo::into_inner).map_err(|err| {
             let cause = std::iter::successors(err.source(), |err| (*err).source()).last();
             io::Error::other(cause.map_or_else(|| err.to_string(), ToString::to_string))
@@ -69,7 +92,8 @@ impl Proxy {
 impl fmt::Display for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let login = if self.authorization.is_some() { "***@" } else { "" };
-        write!(f, "http://{login}{}:{}", self.host, self.port)
+        let scheme = if self.has_tls { "https" } else { "http" };
+        write!(f, "{scheme}://{login}{}:{}", self.host, self.port)
     }
 }
 
@@ -110,8 +134,20 @@ mod tests {
     }
 
     #[test]
+    fn a_login_needs_tls_or_loopback() {
+        for (text, is_exposed) in [
+            ("http://ann:a@proxy:1", true),
+            ("https://ann:a@proxy:1", false),
+            ("http://ann:a@[::1]:1", false),
+            ("http://proxy:1", false),
+        ] {
+            assert_eq!(Proxy::parse(text).unwrap().exposes_login(), is_exposed, "{text}");
+        }
+    }
+
+    #[test]
     fn other_forms_are_refused() {
-        for text in ["a:1", "https://a:1", "http://a", "http://:1", "http://a:1/b", "http://%@a:1"]
+        for text in ["a:1", "socks://a:1", "http://a", "http://:1", "http://a:1/b", "http://%@a:1"]
         {
             assert_eq!(Proxy::parse(text), None, "{text}");
         }

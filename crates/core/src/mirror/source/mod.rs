@@ -79,8 +79,14 @@ impl Source {
         }
         let token = Token::get(core, file.sasl.as_ref()).await.map_err(on_broker)?;
         let load = move || {
+            let mut dialer = dialer::load(&connector, file.tls.as_ref(), &[])?;
+            // SCRAM proves the password without sending it.
+            if file.sasl.as_ref().is_some_and(|sasl| sasl.mechanism.scram().is_none()) {
+                dialer = dialer
+                    .carrying_secret("add a [tls] section to the source's file, or use SCRAM");
+            }
             Ok(Arc::new(Self {
-                dialer: dialer::load(&connector, file.tls.as_ref(), &[])?,
+                dialer,
                 native: Native::new(&connector, &file, token.as_ref())?,
                 token,
                 file,
@@ -94,6 +100,11 @@ impl Source {
 
     pub(super) const fn origin(&self) -> Origin {
         if self.native.is_some() { Origin::Tidelog } else { Origin::Other }
+    }
+
+    /// Whether the source's file names a schema registry.
+    pub(super) const fn has_registry(&self) -> bool {
+        self.file.registry.is_some()
     }
 
     /// The gRPC API of a Tidelog source.

@@ -36,18 +36,17 @@ impl Native {
         token: Option<&Token>,
     ) -> Result<Option<Self>, String> {
         let Some(section) = &file.tidelog else { return Ok(None) };
-        let mut connections =
-            Peers::new(Arc::new(dialer::load(plain, file.tls.as_ref(), &[ALPN_GRPC])?));
+        let mut dialer = dialer::load(plain, file.tls.as_ref(), &[ALPN_GRPC])?;
+        // SCRAM keeps a password off the network, but gRPC sends it.
+        if file.sasl.is_some() {
+            dialer = dialer
+                .carrying_secret("a source with [tidelog] and [sasl] sections also needs [tls]");
+        }
+        for address in &section.bootstrap {
+            dialer.permits(address).map_err(|err| err.to_string())?;
+        }
+        let mut connections = Peers::new(Arc::new(dialer));
         if let Some(sasl) = &file.sasl {
-            // SCRAM keeps a password off the network, but gRPC sends it.
-            let is_local = |address: &String| {
-                address.parse().is_ok_and(|address| crate::config::is_loopback(&address))
-            };
-            if file.tls.is_none() && !section.bootstrap.iter().all(is_local) {
-                return Err(
-                    "a source with [tidelog] and [sasl] sections also needs [tls]".to_owned()
-                );
-            }
             connections.log_in(&match token {
                 Some(token) => format!("Bearer {}", token.text.0),
                 None => Credentials::basic_header(&sasl.username, &sasl.password.0),

@@ -55,16 +55,14 @@ async fn request(core: &Core, sasl: &Sasl, url: &str) -> Result<Token, Failure> 
         .authority()
         .filter(|authority| !authority.as_str().contains('@'))
         .ok_or("it must have a host, and no credentials")?;
-    let is_local = format!("{}:1", authority.host())
-        .parse()
-        .is_ok_and(|address| crate::config::is_loopback(&address));
     let tls = match url.scheme_str() {
         Some("https") => Some(TlsFiles { ca: sasl.token_ca.clone(), ..TlsFiles::default() }),
-        Some("http") if is_local => None,
+        Some("http") => None,
         _ => return Err("it must start with https://".into()),
     };
     let plain = core.tls.plain_connector(&core.env);
     let dialer = core.env.blocking(move || dialer::load(&plain, tls.as_ref(), &[])).await??;
+    let dialer = dialer.carrying_secret("it must start with https://");
     let headers = HeaderMap::from_iter([
         (AUTHORIZATION, Credentials::basic_header(&sasl.username, &sasl.password.0).parse()?),
         (CONTENT_TYPE, "application/x-www-form-urlencoded".parse()?),

@@ -43,7 +43,10 @@ impl Registry {
         let plain = core.tls.plain_connector(&core.env);
         let dialer = core.env.blocking(move || dialer::load(&plain, tls.as_ref(), &[]));
         let header = |user: &String| Secret(Credentials::basic_header(user, &section.password.0));
-        let dialer = dialer.await.map_err(task_failed)?.map_err(failed)?;
+        let mut dialer = dialer.await.map_err(task_failed)?.map_err(failed)?;
+        if section.username.is_some() {
+            dialer = dialer.carrying_secret("use https:// in registry.url");
+        }
         Ok(Self {
             http: HttpClient::new(dialer, authority.clone(), BODY_BYTES_MAX),
             base_path: url.path().trim_end_matches('/').to_owned(),
