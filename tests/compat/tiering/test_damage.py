@@ -15,8 +15,8 @@ def damage(file, how):
             file.unlink()
         case "empty" | "truncated":
             file.write_bytes(data[: 0 if how == "empty" else len(data) // 2])
-        case "flipped":
-            data[len(data) // 2] ^= 1
+        case "flipped" | "footer":
+            data[len(data) // 2 if how == "flipped" else -12] ^= 1
             file.write_bytes(data)
 
 
@@ -45,19 +45,6 @@ def test_a_reader_stops_at_a_damaged_object(site, how):
 
     file.write_bytes(intact)
     wait_until(lambda: site.cli.succeeds("consume", topic, "--until", "end"), "a new download")
-    assert site.cli.consume(topic) == numbered(500)
-
-
-def test_a_missing_object_stops_eviction_until_it_is_uploaded_again(site):
-    topic = site.topic({"local.retention.bytes": "-2"})
-    site.fill(topic)
-    site.cli.run("remote", "flush", topic)
-    file = site.store.files(site.topic_id(topic), "data")[0]
-    file.unlink()
-    site.configure(topic, {"local.retention.bytes": 1})
-    assert site.wait_for_problem(topic, file.name)["local"]["start"] == 0
-    assert file.name in site.check(topic, "--repair")["repaired"][0]
-    site.wait_for_eviction(topic)
     assert site.cli.consume(topic) == numbered(500)
 
 
@@ -104,8 +91,8 @@ def test_a_lost_manifest_is_rebuilt_from_the_objects(site):
     for file in site.store.files(site.topic_id(topic), "manifests"):
         file.unlink(missing_ok=True)
     site.restart(*site.ids)
-    assert "manifests/" in site.cli.error("consume", topic, "--until", "end")
-    assert site.check(topic, "--repair")["problems"] == []
+    wait_until(lambda: site.cli.succeeds("consume", topic, "--until", "end"), "the repair")
+    assert site.check(topic)["problems"] == []
     assert site.cli.consume(topic) == numbered(500)
 
 

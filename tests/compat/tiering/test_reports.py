@@ -33,7 +33,8 @@ def test_a_restore_names_the_groups_that_are_ahead_and_rewinds_them_later(new_si
             lost.rdkafka.commit(group, source, 60)
         assert lost.check()["complete_to_ms"] <= written_ms
     with new_site(directory, size=1) as new:
-        report = new.cli.query("cluster", "restore", "--take-over", "-y")["report"]
+        restore = ["cluster", "restore", "--take-over", "-y"]
+        report = new.cli.query(*restore, "--rewind-groups=false")["report"]
         assert (report["groups_ahead"], report["losses"]) == (["job", "started"], [])
         assert report["topics_left_behind"] == [untiered]
         new.restart(1)
@@ -42,7 +43,7 @@ def test_a_restore_names_the_groups_that_are_ahead_and_rewinds_them_later(new_si
         new.fill(source, 1)
         end = new.status(source)["local"]["end"]
         new.rdkafka.commit("started", source, end)
-        error = new.cli.error("cluster", "restore", "--take-over", "--rewind-groups", "-y")
+        error = new.cli.error(*restore)
         assert "started, because it has read further" in error
         offsets = [new.rdkafka.committed(group, source)[0] for group in ("job", "idle", "started")]
         assert offsets == [10, 10, end]

@@ -17,11 +17,14 @@ OBJECTS = 3
 class DamagedRestore(ClusterRestore):
     def move(self, experiment):
         wounds = in_parallel(Wound, experiment.moved)
+        files = in_parallel(Wound.inflict, wounds)
+        repaired = _check(experiment.site, "--read --repair")["repaired"]
+        for wound, file in zip(wounds, files, strict=True):
+            wound.expect_named(experiment, "the check before the restore", repaired)
+            file.unlink(missing_ok=True)
+        # The old cluster repairs any damage that it learns of, so nothing checks it this time.
         self.back_up(experiment)
         in_parallel(Wound.inflict, wounds)
-        problems = _check(experiment.site, "--read")["problems"]
-        for wound in wounds:
-            wound.expect_named(experiment, "the check before the restore", problems)
         # Only a download shows a flipped bit, and a restore downloads only compacted topics.
         unseen = [wound for wound in wounds if wound.how == "flipped" and not wound.is_compacted]
         experiment.switch_to(experiment.restore(experiment.site, "--accept-loss"))
@@ -63,6 +66,7 @@ class Wound:
         file.write_bytes(data[: len(data) // 2] if self.how == "truncated" else data)
         if self.how == "missing":
             file.unlink()
+        return file
 
     def expect_named(self, experiment, where, lines):
         name, offsets = f"{self._tenant.name(ROLE)}/0", f"offsets {self._offset} to {self._offset}"

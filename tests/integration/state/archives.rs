@@ -1,8 +1,8 @@
 //! A partition's archive, and its manifest.
 
 use tidelog_state::archive::{
-    Archive, ArchiveCommand, Extent, Manifest, ObjectId, Origin, PAGE_ROWS, PartitionBackup,
-    RecoveryPoint, RecoveryPoints, Row, RowKind,
+    Archive, ArchiveCommand, Damage, Extent, Manifest, ObjectId, Origin, PAGE_ROWS,
+    PartitionBackup, RecoveryPoint, RecoveryPoints, Row, RowKind,
 };
 use tidelog_state::metadata::ClusterId;
 use tidelog_state::partition::{Command, Event, Goal, Machine, Outcome};
@@ -165,6 +165,49 @@ fn the_formats_keep_their_bytes() {
     survives_corruption(&machine.encode(), Machine::decode);
     assert_eq!(ArchiveCommand::decode(&command.encode()), Ok(command));
     assert_eq!(Manifest::decode(&manifest.encode()), Ok(manifest));
+}
+
+fn damage(ranges: impl IntoIterator<Item = (u64, u64)>) -> Damage {
+    ranges.into_iter().map(|(start, end)| Offset(start)..Offset(end)).collect()
+}
+
+#[test]
+fn known_damage_is_in_the_command_and_in_the_snapshot() {
+    let mut machine = archived(50, 50);
+    let mut command = uploaded(&machine, 50, 50);
+    command.archive.damage = damage([(10, 20), (30, 40)]);
+    assert!(accepts(&mut machine, &command));
+    assert_eq!(machine.archive().damage.to_string(), "10 to 19, 30 to 39");
+    check(
+        "bytes/archive_damage_v26.hex",
+        &format!(
+            "command\n{}\ndamage\n{}\n",
+            hex(&command.encode()),
+            hex(&command.archive.damage.encode())
+        ),
+    );
+    survives_corruption(&machine.encode(), Machine::decode);
+    assert!(ArchiveCommand::is_encoded_in(&command.encode()));
+    assert_eq!(ArchiveCommand::decode(&command.encode()), Ok(command));
+}
+
+#[test]
+fn damage_is_joined_split_and_clipped() {
+    let known = damage([(30, 40), (10, 20), (20, 25), (35, 38), (50, 50)]);
+    assert_eq!(known, damage([(10, 25), (30, 40)]));
+    assert_eq!(known.without(Offset(12)..Offset(14)), damage([(10, 12), (14, 25), (30, 40)]));
+    assert_eq!(known.without(Offset(0)..Offset(35)), damage([(35, 40)]));
+    assert_eq!(known.within(Offset(24)..Offset(31)), damage([(24, 25), (30, 31)]));
+    assert!(known.overlaps(Offset(24)..Offset(30)) && !known.overlaps(Offset(25)..Offset(30)));
+}
+
+#[test]
+fn a_full_set_of_damage_forgets_no_offset() {
+    let starts = || (0..100).map(|number| number * number + number);
+    let known = damage(starts().map(|start| (start, start + 1)));
+    assert_eq!(known.iter().count(), 16);
+    assert!(starts().all(|start| known.overlaps(Offset(start)..Offset(start + 1))));
+    assert!(!known.overlaps(Offset(9_800)..Offset(9_900)), "the widest intact range stays out");
 }
 
 #[test]

@@ -46,7 +46,7 @@ pub struct Remote {
 pub struct CheckOptions {
     /// Download the objects, and verify their checksums.
     pub read: bool,
-    /// Rebuild a damaged manifest, and upload damaged objects again from the leader's disk.
+    /// Rebuild a damaged manifest, and upload damaged objects again from any replica's disk.
     pub repair: bool,
     /// Let a repair use listed objects that no checksum ties to the partition's log.
     pub trust_listing: bool,

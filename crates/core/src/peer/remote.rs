@@ -1,14 +1,16 @@
-//! `RemotePeerService`: reports tiered replicas, and stores restored offsets.
+//! `RemotePeerService`: reports tiered replicas, helps to verify and repair their objects, and stores restored offsets.
 
 use std::sync::Arc;
 
 use tidelog_proto::v1::remote_peer_service_server::RemotePeerService;
 use tidelog_proto::v1::{
+    RecoverBlockRequest, RecoverBlockResponse, ReportDamageRequest, ReportDamageResponse,
     ReportRemoteRequest, ReportRemoteResponse, RestoreOffsetsRequest, RestoreOffsetsResponse,
+    VerifyObjectRequest, VerifyObjectResponse,
 };
 use tonic::{Request, Response, Status};
 
-use crate::tiering::{restore, schedule, status};
+use crate::tiering::{peers, restore, schedule, status};
 use crate::{Core, invalid};
 
 /// The service on the internal listener.
@@ -29,6 +31,27 @@ impl RemotePeerService for RemotePeer {
             request.get_ref().topic_ids.iter().map(|id| id.parse()).collect();
         let topics = topics.map_err(|_| invalid("malformed topic id"))?;
         Ok(Response::new(status::local(&self.0, &*self.0.cluster()?, &topics)))
+    }
+
+    async fn verify_object(
+        &self,
+        request: Request<VerifyObjectRequest>,
+    ) -> Result<Response<VerifyObjectResponse>, Status> {
+        Ok(Response::new(peers::verify_object(&self.0, request.into_inner()).await?))
+    }
+
+    async fn report_damage(
+        &self,
+        request: Request<ReportDamageRequest>,
+    ) -> Result<Response<ReportDamageResponse>, Status> {
+        Ok(Response::new(peers::report_damage(&self.0, request.into_inner()).await?))
+    }
+
+    async fn recover_block(
+        &self,
+        request: Request<RecoverBlockRequest>,
+    ) -> Result<Response<RecoverBlockResponse>, Status> {
+        Ok(Response::new(peers::recover_block(&self.0, request.into_inner()).await?))
     }
 
     async fn restore_offsets(

@@ -1,14 +1,15 @@
-//! Deletes the local segments that the object store has. Each replica decides by itself.
+//! Deletes the local segments whose objects have just been verified. Each replica decides by itself.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use tidelog_state::archive::Archive;
+use tidelog_state::archive::{Archive, Row};
 use tidelog_state::metadata::{TierMode, TierPolicy};
 use tidelog_types::{Offset, canary};
+use tokio::time::Instant;
 
 use super::custody::Intent;
-use super::store::concurrently;
+use super::integrity::{damage_in, known_damage};
 use super::worker::Worker;
 use super::{StoreError, failed};
 
@@ -43,7 +44,8 @@ impl Limits {
 }
 
 impl Worker {
-    pub(super) async fn evict(&self, scope: Scope) -> Result<(), StoreError> {
+    /// Only verifications after `since` count, which is when the caller began to try.
+    pub(super) async fn evict(&self, scope: Scope, since: Instant) -> Result<(), StoreError> {
         let archive = self.partition.archive();
         let start = self.partition.local_start();
         let policy = self.policy();
@@ -60,21 +62,61 @@ impl Worker {
             Scope::All => allowed,
         });
         if end > start {
-            self.confirm_objects(&archive, start..end).await?;
-            self.partition.evict(&archive, end).await;
+            self.evict_verified(&archive, start..end, since).await?;
         }
         Ok(())
     }
 
-    /// Checks that the store has `offsets`. This broker must see the objects itself: its credentials
-    /// or its mount may differ from the leader's.
-    async fn confirm_objects(
+    /// Evicts each segment of `offsets` as soon as its objects are verified, and stops at the first damage.
+    async fn evict_verified(
         &self,
         archive: &Archive,
         offsets: Range<Offset>,
+        since: Instant,
     ) -> Result<(), StoreError> {
         self.cx.confirm_store(Intent::Evict).await?;
-        let rows = self.remote().rows_in(archive, offsets.clone()).await?;
+        let rows = self.rows_to_evict(archive, offsets.clone()).await?;
+        self.refuse_damaged_segment(&rows, offsets.clone(), since).await?;
+        for row in rows {
+            if self.policy().mode != TierMode::On {
+                return Ok(());
+            }
+            if row.extent.end > self.partition.local_start() {
+                self.confirm_object(row, since).await?;
+            }
+            self.evict_below(archive, row.extent.end.min(offsets.end)).await?;
+        }
+        // Retention may have passed the offsets that no object has.
+        self.evict_below(archive, offsets.end).await
+    }
+
+    /// Fails if the first segment of `offsets` still has known damage, so that a retry does not download its
+    /// other objects.
+    async fn refuse_damaged_segment(
+        &self,
+        rows: &[Row],
+        offsets: Range<Offset>,
+        since: Instant,
+    ) -> Result<(), StoreError> {
+        let first = known_damage(&self.partition).within(offsets.clone()).iter().next();
+        let first =
+            first.filter(|first| self.partition.segment_start(first.start) <= offsets.start);
+        let Some(Range { start, .. }) = first else { return Ok(()) };
+        if let Some(row) = rows.iter().find(|row| row.extent.contains(start)) {
+            self.confirm_object(*row, since).await?;
+        }
+        damage_in(&self.partition, start..start.next()).map_or(Ok(()), Err)
+    }
+
+    async fn rows_to_evict(
+        &self,
+        archive: &Archive,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<Row>, StoreError> {
+        let rows = self.stored_rows(archive, std::slice::from_ref(&offsets)).await;
+        let rows = rows.inspect_err(|err| {
+            self.remote().note_damage(offsets.start..offsets.start.next(), err);
+        })?;
         if !canary!(EvictsBeforeUpload) {
             assert!(offsets.end <= archive.extent.end, "evicted offsets are in the manifest");
             let retained = offsets.start.max(archive.extent.start)..offsets.end;
@@ -85,9 +127,24 @@ impl Worker {
                 return Err(failed(format_args!("cannot evict offset {offset}: no object has it")));
             }
         }
-        let checks =
-            rows.into_iter().map(|row| self.cx.bucket.check_size(self.group().partition, row));
-        concurrently(checks).await.map(drop)
+        Ok(rows)
+    }
+
+    /// Evicts the segments that end by `verified_end`. The downloads took time, so this looks at the store's
+    /// custody and at the known damage again.
+    async fn evict_below(&self, archive: &Archive, verified_end: Offset) -> Result<(), StoreError> {
+        let offsets = self.partition.local_start()..self.partition.segment_start(verified_end);
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        self.cx.confirm_store(Intent::Evict).await?;
+        if let Some(err) = damage_in(&self.partition, offsets.clone()) {
+            return Err(err);
+        }
+        if self.policy().mode == TierMode::On && !self.is_compacted() {
+            self.partition.evict(archive, offsets.end).await;
+        }
+        Ok(())
     }
 
     async fn limits(&self, policy: TierPolicy) -> Result<Limits, StoreError> {

@@ -7,12 +7,13 @@ use std::time::Duration;
 use tidelog_raft::Partition;
 use tidelog_state::metadata::{Machine, TierMode};
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{FeatureLevel, RaftGroupId};
+use tidelog_types::{FeatureLevel, Offset, RaftGroupId};
 use tokio::time::Instant;
 use tracing::field::display;
 use tracing::{error, info, warn};
 
 use super::StoreError;
+use super::integrity::damage_in;
 use super::supervisor::is_tiered;
 use crate::Core;
 use crate::cluster::Cluster;
@@ -113,9 +114,9 @@ pub(super) fn of_replica(core: &Core, machine: &Machine, replica: &Replica) -> O
         return Some(missing);
     }
     let worker = core.tiering.workers.locked().get(&replica.group).cloned()?;
-    // Only a check by the leader can clear known damage.
-    let kept = partition.watermarks().progress.log_start..partition.archive().extent.end;
-    let known = || remote.damage_in(kept).filter(|_| partition.leadership().borrow().ready);
+    // The leader reports known damage for all replicas.
+    let all = Offset::ZERO..Offset(u64::MAX);
+    let known = || damage_in(partition, all).filter(|_| partition.leadership().borrow().ready);
     let read = remote.problem().or_else(known).map(|err| line("reading", &err));
     worker
         .leader_problems

@@ -10,6 +10,8 @@
 //! | `custody` | every broker | proves that the store is this cluster's alone |
 //! | `worker` | every tiered replica | its task, and the state that others can see |
 //! | `eviction` | every tiered replica | deletes the local segments that the store has |
+//! | `integrity` | every tiered replica | verifies objects, and tells the leader about damage |
+//! | `copies`, `peers` | every tiered replica | supply the records for a repair, and serve the other replicas |
 //! | `leader` | a partition's leader | every change to its archive |
 //! | `effects` | a partition's leader | uploads dead letters before the progress of their queue |
 //! | `snapshots` | the controller and the coordinators | upload the metadata and the offsets |
@@ -22,20 +24,24 @@
 //! # Invariants
 //!
 //! - Only committed records below the last stable offset are uploaded.
-//! - A replica evicts a segment only after this broker has seen its objects in the store.
+//! - A replica evicts a segment only after this broker has seen its objects in the store, and a download
+//!   has just verified their checksums. It evicts no offset whose object is known to be damaged.
 //! - An object is deleted only after the newest manifest in the store has not named it for
 //!   `remote.delete_after`.
 //! - A broker uploads, deletes, evicts and adopts only while it has `custody` of the store.
 //! - A topic serves no client while it is being restored.
 
 pub(crate) mod calls;
+mod copies;
 mod custody;
 mod deleted;
 mod effects;
 mod eviction;
 pub(crate) mod health;
+mod integrity;
 mod leader;
 mod listing;
+pub(crate) mod peers;
 mod points;
 pub(crate) mod restore;
 pub(crate) mod schedule;
@@ -63,11 +69,17 @@ pub use self::store::probe_remote;
 pub(crate) use self::supervisor::supervise;
 use crate::config::RemoteConfig;
 
+/// The most verifications that a broker's followers ask of their leaders at once.
+const LEADER_CALLS_MAX: usize = 16;
+
 /// What a broker's tasks for tiered storage share.
 #[derive(Debug)]
 pub(crate) struct TieringRuntime {
     /// One permit for each data object that is in memory.
     objects: Semaphore,
+    /// Limits the verifications before evictions to half of `objects`, so that uploads don't queue behind them.
+    verifications: Semaphore,
+    leader_calls: Semaphore,
     workers: Mutex<BTreeMap<RaftGroupId, Arc<worker::Shared>>>,
     /// The problems that belong to no partition.
     problems: Problems,
@@ -83,6 +95,8 @@ impl TieringRuntime {
     pub(crate) fn new(config: &RemoteConfig) -> Self {
         Self {
             objects: Semaphore::new(config.uploads as usize),
+            verifications: Semaphore::new(config.uploads.div_ceil(2) as usize),
+            leader_calls: Semaphore::new(LEADER_CALLS_MAX),
             workers: Mutex::default(),
             problems: Problems::default(),
             guard: custody::Guard::default(),

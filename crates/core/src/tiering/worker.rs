@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join3};
 use tidelog_raft::{DiskSpace, Partition};
 use tidelog_remote::RemoteLog;
 use tidelog_state::metadata::TierPolicy;
@@ -12,11 +12,13 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
+use tracing::debug;
 
 use super::StoreError;
 use super::effects::Capture;
 use super::eviction::Scope;
 use super::health::Problems;
+use super::integrity::Verdicts;
 use super::leader::{Job, Leader};
 use super::store::Context;
 use crate::cluster::hosted::can_serve;
@@ -48,6 +50,7 @@ pub(super) struct Shared {
     pub(super) oldest: Mutex<Option<Oldest>>,
     /// The last progress of the queues whose dead letters are uploaded.
     pub(super) cleared: Mutex<Option<Capture>>,
+    pub(super) verdicts: Verdicts,
 }
 
 /// The oldest record that a leader has not uploaded.
@@ -77,10 +80,21 @@ impl Worker {
             leader_problems: Problems::of(partition.group()),
             oldest: Mutex::default(),
             cleared: Mutex::default(),
+            verdicts: Verdicts::default(),
         });
         cx.core.tiering.workers.locked().insert(partition.group(), Arc::clone(&shared));
         let worker = Self { cx, partition, shared };
-        async move { _ = futures_util::future::join(worker.keep_evicting(), worker.lead(mailbox)).await }.boxed()
+        async move {
+            _ = join3(worker.keep_evicting(), worker.watch_damage(), worker.lead(mailbox)).await
+        }
+        .boxed()
+    }
+
+    /// A handle to the running worker of a replica.
+    pub(super) fn find(cx: &Context, group: RaftGroupId) -> Option<Self> {
+        let shared = cx.core.tiering.workers.locked().get(&group).cloned()?;
+        let partition = cx.cluster.hosted.find(group)?.partition()?.clone();
+        Some(Self { cx: cx.clone(), partition, shared })
     }
 
     pub(super) fn group(&self) -> RaftGroupId {
@@ -126,18 +140,43 @@ impl Worker {
 
     async fn keep_evicting(&self) {
         let mut failures = 0;
+        let mut since = Instant::now();
         loop {
             self.pause(failures).await;
+            if failures == 0 {
+                since = Instant::now();
+            }
             let scope = if self.is_short_of_space() { Scope::All } else { Scope::Due };
-            let evicted = self.shared.problems.record("eviction", self.evict(scope).boxed().await);
+            let evicted =
+                self.shared.problems.record("eviction", self.evict(scope, since).boxed().await);
             failures = evicted.map_or(failures + 1, |()| 0);
+        }
+    }
+
+    /// Runs beside the eviction and the leader's steps, which can wait for the store or a quorum for long.
+    async fn watch_damage(&self) {
+        let mut lacking = Default::default();
+        let mut failures = 0;
+        loop {
+            self.pause(failures).await;
+            self.release_snapshots(&mut lacking).boxed().await;
+            let reported = self.report_damage().boxed().await.inspect_err(|err| {
+                debug!(group = %self.group(), %err, "cannot report damage to the leader");
+            });
+            failures = reported.map_or(failures + 1, |()| 0);
         }
     }
 
     async fn lead(&self, mut requests: mpsc::Receiver<Request>) {
         let mut leadership = self.partition.leadership();
-        while let Ok(term) = leadership.wait_for(can_serve).map(|now| now.map(|now| now.term)).await
-        {
+        loop {
+            let term = tokio::select! {
+                biased;
+                term = leadership.wait_for(can_serve).map(|now| now.map(|now| now.term)) => term,
+                // The caller saw this replica lead. Dropping its job makes it look for the new leader.
+                Some(_) = requests.recv() => continue,
+            };
+            let Ok(term) = term else { return };
             let deposed = leadership.wait_for(|now| {
                 (now.term != term || now.role != tidelog_raft::Role::Leader)
                     && !canary!(SweepNotFenced)
@@ -148,7 +187,6 @@ impl Worker {
                 () = Leader::new(self, term).run(&mut requests).boxed() => {}
                 () = self.keep_clearing().boxed() => {}
             }
-            while requests.try_recv().is_ok() {}
             self.shared.leader_problems.clear();
             *self.shared.oldest.locked() = None;
             *self.shared.cleared.locked() = None;

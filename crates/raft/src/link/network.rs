@@ -48,8 +48,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// from being deleted.
 const DEAD_FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a new leader whose log seems to start late delays a snapshot, so that it can first apply the
-/// latest trim. It then sends the snapshot unverified, because it may need this follower to commit.
+/// How long a new leader whose log may start late delays a snapshot, so that it can first apply the
+/// latest commands. It then sends the snapshot unverified, because it may need this follower to commit.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum number of snapshot bytes in one message.
@@ -219,17 +219,25 @@ impl Link {
         served(self.exchange(body, option).await?)
     }
 
-    /// Fails if the snapshot lacks records, which the follower would then lose too.
+    /// Fails if the snapshot lacks records, which the follower would then lose too, or if the follower
+    /// may have the last good copy of a damaged object.
     async fn verify(&self, term: Term, data: &SnapshotData) -> Result<Option<Bounds>, RpcError> {
         let check =
             |bounds: Option<Bounds>| bounds.map_or(Ok(()), |at| at.check(data.first_offset()));
+        // A new leader may not know the latest trim, or the latest damage.
+        let is_doubtful = |bounds: Option<Bounds>| {
+            check(bounds).is_err() || bounds.is_some_and(|at| at.offset < at.required)
+        };
         let applies = async {
-            while check(self.start.known()).is_err() && self.start.as_leader(term).is_none() {
+            while is_doubtful(self.start.known()) && self.start.as_leader(term).is_none() {
                 sleep(BACKOFF_MIN).await;
             }
         };
         // The next check covers a timeout.
         let _ = timeout(VERIFY_TIMEOUT, applies).await;
+        if self.start.holds_snapshot(term, self.peer.node().broker) {
+            return Err(unreachable("the follower may have the records of a damaged object"));
+        }
         let bounds = self.start.as_leader(term);
         check(bounds).map(|()| bounds).map_err(unreachable)
     }

@@ -1,14 +1,15 @@
 //! A partition's part in tiered storage: changes to its archive, and the eviction of segments.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_remote::RemoteLog;
-use tidelog_state::archive::{Archive, ArchiveCommand};
+use tidelog_state::archive::{Archive, ArchiveCommand, Damage};
 use tidelog_state::partition::RESTORE_REVISION;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{ErrorCode, LogIndex, Offset, Timestamp};
+use tidelog_types::{BrokerId, ErrorCode, LogIndex, Offset, Timestamp};
 
 use super::Partition;
 use crate::ProposeError;
@@ -124,7 +125,7 @@ impl Partition {
     }
 
     /// Deletes the local segments below `end`, which must be the start of a segment. The caller has
-    /// seen their objects of `archive` in the store. Does nothing while a power loss could make this
+    /// verified their objects of `archive` in the store. Does nothing while a power loss could make this
     /// replica forget those.
     pub async fn evict(&self, archive: &Archive, end: Offset) {
         let is_synced = || self.replica.log.synced_end() > archive.revision;
@@ -135,6 +136,18 @@ impl Partition {
             self.tier.evict_to(end);
             self.replica.clean().await;
         }
+    }
+
+    /// The damage in the archive for which this replica, as the leader, sends no snapshots: they would
+    /// replace logs that may have the last good copy.
+    #[must_use]
+    pub fn snapshots_held_for(&self) -> Option<Damage> {
+        self.replica.start.held_for()
+    }
+
+    /// Lets exactly `followers` get a snapshot despite `damage`.
+    pub fn release_snapshots(&self, damage: &Damage, followers: BTreeSet<BrokerId>) {
+        self.replica.start.release(damage, followers);
     }
 
     pub(crate) fn note_damage(&self, first_index: LogIndex) {

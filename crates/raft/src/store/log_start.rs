@@ -4,12 +4,17 @@
 //! the replica compares it with the replicated log start offset. A follower also learns that offset
 //! from its leader's requests. It can then judge a log that it has not applied yet, and a full follower
 //! can free space without receiving the trim.
+//!
+//! A snapshot also deletes records: it replaces a follower's log. While the archive is damaged, that log
+//! may be the last good copy, so the leader holds the snapshot back.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use tidelog_state::archive::Damage;
 use tidelog_state::partition::Machine;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{Offset, Term, canary};
+use tidelog_types::{BrokerId, Offset, Term, canary};
 
 /// The committed start of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +62,15 @@ struct State {
     told: Option<Bounds>,
     told_term: Term,
     is_discarding: bool,
+    hold: Option<Box<Hold>>,
+}
+
+/// Damage in the archive, for which snapshots wait.
+#[derive(Debug)]
+struct Hold {
+    damage: Damage,
+    /// The followers whose logs may be replaced nevertheless.
+    released: BTreeSet<BrokerId>,
 }
 
 impl State {
@@ -72,6 +86,32 @@ impl LogStart {
         state.applied =
             Some(Bounds { offset, required: offset.max(machine.archive().evictable_end) });
         state.applied_term = machine.applied().unwrap_or_default().term;
+        let archive = machine.archive();
+        if archive.damage.is_empty() || !archive.damage.overlaps(offset..archive.evictable_end) {
+            state.hold = None;
+        } else if state.hold.as_ref().is_none_or(|hold| hold.damage != archive.damage) {
+            state.hold = Some(Box::new(Hold { damage: archive.damage, released: BTreeSet::new() }));
+        }
+    }
+
+    /// Whether the leader of `term` must not replace the log of `follower`. Until the leader has applied
+    /// an entry of that term, it may need the follower to commit one.
+    pub(crate) fn holds_snapshot(&self, term: Term, follower: BrokerId) -> bool {
+        let state = self.0.locked();
+        state.applied_term == term
+            && state.hold.as_ref().is_some_and(|hold| !hold.released.contains(&follower))
+    }
+
+    /// The damage for which snapshots wait.
+    pub(crate) fn held_for(&self) -> Option<Damage> {
+        self.0.locked().hold.as_ref().map(|hold| hold.damage)
+    }
+
+    /// Lets exactly `followers` get a snapshot, until the damage is no longer `damage`.
+    pub(crate) fn release(&self, damage: &Damage, followers: BTreeSet<BrokerId>) {
+        if let Some(hold) = self.0.locked().hold.as_mut().filter(|hold| hold.damage == *damage) {
+            hold.released = followers;
+        }
     }
 
     /// Records a request from the leader of `term`.

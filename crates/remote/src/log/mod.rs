@@ -9,7 +9,6 @@ mod locate;
 mod prefetch;
 mod retention;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,6 +20,7 @@ use tidelog_types::{Offset, RaftGroupId, Timestamp};
 use tokio::time::Instant;
 use tracing::{error, warn};
 
+use self::damage::Findings;
 use self::locate::Location;
 use crate::{Block, Bucket, Error};
 
@@ -35,8 +35,7 @@ pub struct RemoteLog {
     /// The last manifest that was used. Its rows stay valid while later ones are added.
     manifest: Mutex<Option<(ObjectId, Arc<Manifest>)>>,
     problem: Mutex<Option<(Error, Instant)>>,
-    /// Offsets whose objects are known to be damaged.
-    damaged: Mutex<BTreeMap<Offset, Error>>,
+    findings: Mutex<Findings>,
 }
 
 /// What a reader will do next.
@@ -58,7 +57,7 @@ impl RemoteLog {
             group,
             manifest: Mutex::default(),
             problem: Mutex::default(),
-            damaged: Mutex::default(),
+            findings: Mutex::default(),
         })
     }
 
@@ -80,9 +79,9 @@ impl RemoteLog {
             let block = block.ok_or_else(|| Error::corrupt(&at.key.0, "a block is malformed"))?;
             Ok((at, block))
         });
-        let (at, block) =
-            self.observe(archive, read).inspect_err(|err| self.note_damage(from, err))?;
-        self.damaged.locked().remove(&from);
+        let (at, block) = self
+            .observe(archive, read)
+            .inspect_err(|err| self.note_damage(from..from.next(), err))?;
         if let Access::Until(end) = access
             && let Some(run) = self.bucket.blocks.take_run(&at.key)
         {

@@ -11,6 +11,7 @@
 
 mod backup;
 mod command;
+mod damage;
 mod manifest;
 mod name;
 mod points;
@@ -19,6 +20,7 @@ mod row;
 
 pub use self::backup::{BACKUP_VERSION, PartitionBackup, Provenance};
 pub use self::command::ArchiveCommand;
+pub use self::damage::Damage;
 pub use self::manifest::{Manifest, PAGE_ROWS};
 pub use self::name::{ObjectId, Origin};
 pub use self::points::{RecoveryPoint, RecoveryPoints};

@@ -2,7 +2,7 @@
 
 use tidelog_types::{LogIndex, Offset, Term};
 
-use super::{Extent, ObjectId};
+use super::{Damage, Extent, ObjectId};
 
 /// The replicated state of a partition's archive.
 ///
@@ -28,11 +28,14 @@ pub struct Archive {
     /// For a restored partition: the offset up to which its log has only placeholders, and the term
     /// of the restore, which is the leader epoch of the restored records.
     pub adopted: Option<(Offset, Term)>,
+    /// The offsets whose objects were found missing or corrupt, and have not been verified since.
+    pub damage: Damage,
 }
 
 stored! {
     struct Archive {
-        revision, manifest, extent, objects, queues_revision, evictable_end, is_closing, adopted,
+        revision, manifest, extent, objects, queues_revision, evictable_end, is_closing, adopted;
+        1 => damage needs SAFE_DEFAULTS,
     };
 }
 

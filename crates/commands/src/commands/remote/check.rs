@@ -24,7 +24,7 @@ pub(crate) struct CheckArgs {
     /// Download every object and verify its checksums, instead of only its size
     #[arg(long)]
     read: bool,
-    /// Rebuild damaged manifests, and upload damaged objects again where the leader has their records
+    /// Rebuild damaged manifests, and upload damaged objects again where a replica has their records
     #[arg(long)]
     repair: bool,
     /// Let the repair use listed objects that no checksum ties to the log, as in a backup of an earlier release

@@ -1,20 +1,23 @@
 //! `CheckRemote`: compares a partition's objects with its manifest, a few at a time.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1::{CheckRemoteRequest, CheckRemoteResponse};
 use tidelog_raft::Partition;
 use tidelog_remote::ObjectKind;
-use tidelog_state::archive::{ObjectId, Row};
+use tidelog_state::archive::{Damage, ObjectId, Row};
 use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId};
 
-use super::{ask_leader, begin, store_failed, to_leader};
+use super::{ask_leader, begin, busy, store_failed, to_leader};
 use crate::cluster::rejected;
 use crate::partition::led_partition;
 use crate::security::audit::changes::Change;
+use crate::tiering::integrity::{Verdict, known_damage};
 use crate::tiering::leader::{Evidence, Job, Loss};
 use crate::tiering::store::{Context, concurrently, damage};
+use crate::tiering::worker::Worker;
 use crate::tiering::{StoreError, listing};
 use crate::{Error, Session};
 
@@ -26,9 +29,14 @@ const BYTES_MAX: u64 = 128 << 20;
 struct Check<'a> {
     cx: &'a Context,
     partition: &'a Partition,
+    worker: &'a Worker,
     request: &'a CheckRemoteRequest,
     response: CheckRemoteResponse,
+    /// The damage that was known when the check began.
+    known: Damage,
     damaged: BTreeSet<ObjectId>,
+    /// The offsets of the suspect objects that a download has found intact.
+    cleared: Vec<Range<Offset>>,
 }
 
 pub(crate) async fn check(
@@ -61,13 +69,17 @@ async fn on_leader(
     request: &CheckRemoteRequest,
 ) -> Result<CheckRemoteResponse, Error> {
     let partition = &led_partition(&cx.cluster, group)?;
+    let worker = &Worker::find(cx, group).ok_or_else(busy)?;
     let run = || {
         Check {
             cx,
             partition,
+            worker,
             request,
             response: CheckRemoteResponse::default(),
+            known: known_damage(partition),
             damaged: BTreeSet::new(),
+            cleared: Vec::new(),
         }
         .run()
         .boxed()
@@ -93,10 +105,13 @@ async fn on_leader(
         ask_leader(cx, group, Job::Repair(check.damaged, evidence, Loss::Accepted)).await?;
         check = run().await.map_err(store_failed)?;
     }
-    if request.offset == 0 {
-        match ask_leader(cx, group, Job::Confirm).await {
+    let has_news = !check.cleared.is_empty() || !check.response.problems.is_empty();
+    let record = has_news.then_some(Job::RecordDamage(check.cleared));
+    for job in record.into_iter().chain((request.offset == 0).then_some(Job::Confirm)) {
+        match ask_leader(cx, group, job).await {
             Err(error) if error.error_code() == Ok(ErrorCode::RemoteStorageFailed) => {
-                check.response.problems.push(error.message)
+                check.response.problems.push(error.message);
+                break;
             }
             confirmed => confirmed?,
         }
@@ -111,7 +126,11 @@ impl Check<'_> {
         let rows = self.next_rows().await?;
         let outcomes = concurrently(rows.iter().map(|row| self.check_object(*row))).await?;
         for (row, outcome) in rows.iter().zip(outcomes) {
-            self.note(row, outcome);
+            let offsets = row.extent.start..row.extent.end;
+            if self.note(row, outcome).is_some() && self.known.overlaps(offsets.clone()) {
+                self.worker.remote().forget_damage(offsets.clone());
+                self.cleared.push(offsets);
+            }
         }
         self.response.objects = rows.len() as u64;
         // Without all pages it is unknown what is referenced, and an earlier response has named them.
@@ -136,7 +155,11 @@ impl Check<'_> {
             self.cx.bucket.manifest(&self.cx.bucket.folder(group, ObjectKind::Manifest), id).await,
         )?;
         let (mut manifest, _) = manifest
-            .map_err(|err| self.response.problems.push(format!("the manifest: {err}")))
+            .map_err(|err| {
+                let start = self.worker.log_start();
+                self.worker.remote().note_damage(start..start.next(), &err);
+                self.response.problems.push(format!("the manifest: {err}"));
+            })
             .unwrap_or_default();
         manifest.trim(Offset(self.request.offset));
         for listed in manifest.rows {
@@ -160,23 +183,12 @@ impl Check<'_> {
         Ok(rows)
     }
 
-    async fn check_object(&self, row: Row) -> Result<Result<(), StoreError>, StoreError> {
-        let partition = self.partition.group().partition;
-        let offsets = row.extent.start..row.extent.end;
-        let remote = self.partition.remote();
-        let is_suspect = remote.is_some_and(|remote| remote.damage_in(offsets.clone()).is_some());
-        if !self.request.read && !is_suspect {
-            return damage(self.cx.bucket.check_size(partition, row).await);
+    /// Downloads the object if that is asked for, or if only a download can clear its known damage.
+    async fn check_object(&self, row: Row) -> Result<Verdict, StoreError> {
+        if self.request.read || self.known.overlaps(row.extent.start..row.extent.end) {
+            return self.worker.download(row).await;
         }
-        let _memory = self.cx.core.tiering.objects.acquire().await;
-        let outcome = damage(self.cx.bucket.check_contents(partition, row).await)?;
-        match (remote, &outcome) {
-            (Some(remote), Ok(())) => remote.note_intact(offsets),
-            // The last offset is the last to be trimmed.
-            (Some(remote), Err(err)) => remote.note_damage(Offset(offsets.end.0 - 1), err),
-            (None, _) => {}
-        }
-        Ok(outcome)
+        damage(self.cx.bucket.check_size(self.partition.group().partition, row).await)
     }
 
     /// Reports a damaged object, unless retention has passed it during the check.
@@ -190,6 +202,10 @@ impl Check<'_> {
                 row.extent.end.0 - 1
             ));
             self.damaged.insert(row.id);
+            // A damaged page says nothing about the objects that it lists, so it makes only one suspect.
+            let start = row.extent.start.max(self.worker.log_start());
+            let end = if row.is_page() { start.next() } else { row.extent.end };
+            self.worker.remote().note_damage(start..end, err);
         }
         outcome.ok()
     }

@@ -18,7 +18,8 @@ use crate::partition::led_partition;
 use crate::security::audit::changes::Change;
 use crate::tiering::eviction::Scope;
 use crate::tiering::leader::Job;
-use crate::tiering::store::{Context, concurrently};
+use crate::tiering::store::{Context, concurrently, damage};
+use crate::tiering::worker::Worker;
 use crate::tiering::{StoreError, effects, failed};
 use crate::{Error, Session};
 
@@ -89,12 +90,31 @@ fn on_leader<'a>(
             flush_records(cx, &partition).await?;
         } else {
             effects::clear(cx, &partition, &*worker(cx, group)?).await.map_err(store_failed)?;
-            ask_leader(cx, group, Job::Flush(if request.evict { Scope::All } else { Scope::Due }))
-                .await?;
+            ask_leader(cx, group, Job::Flush).await?;
+            if request.evict {
+                evict(cx, group).await?;
+            }
         }
         Ok(FlushRemoteResponse { end_offset: partition.archive().extent.end.0 })
     }
     .boxed()
+}
+
+/// Evicts all closed segments, and repairs the damage that this finds. It runs outside the leader's task, so
+/// that its downloads delay no upload.
+async fn evict(cx: &Context, group: RaftGroupId) -> Result<(), Error> {
+    let worker = Worker::find(cx, group).ok_or_else(busy)?;
+    let since = Instant::now();
+    let mut last = None;
+    while let Err(err) =
+        damage(worker.evict(Scope::All, since).boxed().await).map_err(store_failed)?
+    {
+        if last.replace(err.clone()).as_ref() == Some(&err) {
+            return Err(store_failed(err));
+        }
+        ask_leader(cx, group, Job::Heal).await?;
+    }
+    Ok(())
 }
 
 async fn flush_records(cx: &Context, partition: &Partition) -> Result<(), Error> {
@@ -109,5 +129,5 @@ async fn flush_records(cx: &Context, partition: &Partition) -> Result<(), Error>
     if timeout(ROUTE_TIMEOUT, is_stable).await != Ok(true) {
         return Err(store_failed(failed("an open transaction holds back the upload")));
     }
-    ask_leader(cx, partition.group(), Job::Flush(Scope::Due)).await
+    ask_leader(cx, partition.group(), Job::Flush).await
 }

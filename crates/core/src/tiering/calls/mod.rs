@@ -72,7 +72,7 @@ fn to_leader<'a>(
 }
 
 /// Gives a job to the task of a partition that this broker leads.
-async fn ask_leader(cx: &Context, group: RaftGroupId, job: Job) -> Result<(), Error> {
+pub(super) async fn ask_leader(cx: &Context, group: RaftGroupId, job: Job) -> Result<(), Error> {
     let worker = worker(cx, group)?;
     let (reply, outcome) = oneshot::channel();
     worker.requests.try_send((job, reply)).map_err(|_| busy())?;
@@ -83,10 +83,10 @@ fn worker(cx: &Context, group: RaftGroupId) -> Result<Arc<Shared>, Error> {
     cx.core.tiering.workers.locked().get(&group).cloned().ok_or_else(busy)
 }
 
-fn busy() -> Error {
+pub(super) fn busy() -> Error {
     Error::new(ErrorCode::LeaderNotAvailable, "the partition's uploader is not ready: retry later")
 }
 
-fn store_failed(err: StoreError) -> Error {
+pub(super) fn store_failed(err: StoreError) -> Error {
     Error::new(ErrorCode::RemoteStorageFailed, err.to_string())
 }

@@ -10,6 +10,7 @@
 //! | `upload` | uploads new records |
 //! | `rewrite` | replaces the archive of a compacted log |
 //! | `sweep` | deletes unreferenced objects |
+//! | `healing` | replicates known damage, and starts its repair |
 //! | `repair` | replaces damaged objects |
 //! | `gaps` | replaces accepted damage with a gap |
 //! | `proof` | finds the objects of a lost manifest by its checksum |
@@ -20,6 +21,7 @@ mod adoption;
 mod closing;
 mod commit;
 mod gaps;
+mod healing;
 mod lineage;
 mod proof;
 mod repair;
@@ -28,18 +30,18 @@ mod sweep;
 mod upload;
 
 use std::collections::BTreeSet;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 
 use futures_util::FutureExt;
 use tidelog_state::archive::{Manifest, ObjectId};
 use tidelog_state::metadata::TierMode;
-use tidelog_types::Term;
+use tidelog_types::{Offset, Term};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use self::healing::Healer;
 pub(super) use self::repair::{Evidence, Loss};
 use self::sweep::Sweeper;
-use super::eviction::Scope;
 use super::worker::{Request, Worker};
 use super::{StoreError, failed};
 
@@ -58,13 +60,18 @@ pub(super) struct Leader<'a> {
     /// The size of the local log at the last rewrite of this term.
     rewritten_log_bytes: u64,
     sweeper: Sweeper,
+    healer: Healer,
 }
 
-/// What an operator asks of a leader.
+/// What an operator or a follower asks of a leader.
 #[derive(Debug)]
 pub(super) enum Job {
-    /// Upload all stable records, and then evict.
-    Flush(Scope),
+    /// Upload all stable records.
+    Flush,
+    /// Replicate this replica's findings, and that the objects with these offsets are intact.
+    RecordDamage(Vec<Range<Offset>>),
+    /// Repair the known damage now.
+    Heal,
     /// Rebuild the manifest, and replace these data objects.
     Repair(BTreeSet<ObjectId>, Evidence, Loss),
     /// Check that the leader may upload.
@@ -100,6 +107,7 @@ impl<'a> Leader<'a> {
             rewrite: None,
             rewritten_log_bytes: u64::MAX,
             sweeper: Sweeper::new(&worker.cx),
+            healer: Healer::default(),
         }
     }
 
@@ -113,11 +121,17 @@ impl<'a> Leader<'a> {
             let step = if is_restoring {
                 problems.record("restore", self.adopt().boxed().await)
             } else {
-                problems.record("upload", self.step().boxed().await)
+                let step = self.step().boxed().await;
+                problems.record("upload", step.inspect_err(|err| self.suspect_manifest(err)))
             };
             failures = step.map_or(failures + 1, |_| 0);
             if step.is_none() {
                 self.note_failure();
+            }
+            if is_restoring || !self.has_damage() {
+                problems.record("repair", Ok(()));
+            } else if self.is_healing_due() {
+                problems.record("repair", self.heal().boxed().await);
             }
             if !is_restoring && self.is_sweep_due() {
                 problems.record("garbage collection", self.sweep().boxed().await);
@@ -138,6 +152,12 @@ impl<'a> Leader<'a> {
     const fn note_failure(&mut self) {
         self.listed = None;
         self.sweeper.note_failure();
+    }
+
+    /// The only objects that an upload reads are the manifest and its pages, which a repair examines first.
+    fn suspect_manifest(&self, err: &StoreError) {
+        let end = self.partition.archive().extent.end;
+        self.remote().note_damage(Offset(end.0.saturating_sub(1))..end, err);
     }
 
     async fn step(&mut self) -> Result<Step, StoreError> {
@@ -176,13 +196,12 @@ impl<'a> Leader<'a> {
             }
             Job::Repair(damaged, evidence, loss) => self.repair(&damaged, evidence, loss).await,
             Job::Overrule => self.overrule().await,
-            Job::Flush(_) if self.policy().mode != TierMode::On => Err(failed(
+            Job::RecordDamage(intact) => self.record_damage(&intact).await,
+            Job::Heal => self.heal().await,
+            Job::Flush if self.policy().mode != TierMode::On => Err(failed(
                 "the topic does not upload: set remote.storage.enable=true and remote.log.copy.disable=false",
             )),
-            Job::Flush(scope) => {
-                self.flush().await?;
-                self.evict(scope).await
-            }
+            Job::Flush => self.flush().await,
         }
     }
 }

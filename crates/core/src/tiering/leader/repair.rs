@@ -1,9 +1,10 @@
 //! Builds a new manifest without damaged objects.
 //!
-//! For each offset, the leader takes the first of: an intact object of the old manifest, a new upload
-//! from its own disk, and a listed object for which there is [`Evidence`]. A damaged object without a local
-//! copy stays in the manifest, so that readers keep getting an error instead of other records or none,
-//! until an operator accepts its [`Loss`].
+//! For each offset, the leader takes the first of: an intact object of the old manifest, a new upload from
+//! its own disk, from a follower's disk or from the intact blocks of the damaged object, and a listed object
+//! for which there is [`Evidence`]. A damaged object stays in the manifest for the offsets that have no
+//! copy, so that readers keep getting an error instead of other records or none, until an operator accepts
+//! its [`Loss`].
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -11,14 +12,15 @@ use std::sync::Arc;
 
 use tidelog_remote::{Folder, ObjectKind};
 use tidelog_state::archive::{Extent, ObjectId, Row};
-use tidelog_types::Offset;
+use tidelog_types::{ErrorCode, Offset};
 use tracing::info;
 
 use super::Leader;
 use super::proof::prove;
+use crate::tiering::copies::{Copies, Source};
 use crate::tiering::listing::{best_at, is_orphaned, origins};
 use crate::tiering::store::{concurrently, damage};
-use crate::tiering::{StoreError, failed, health};
+use crate::tiering::{StoreError, call_failed, failed, health};
 
 /// What a repair needs before it uses an object that only a listing shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,31 +70,49 @@ impl Leader<'_> {
         }
         let known = self.readable_rows(std::mem::take(&mut manifest.rows)).await?;
         let mut listed = None;
+        // Otherwise the leader has every record, and a follower may have compacted its log differently.
+        let copies = if archive.may_be_only_copy(self.log_start()) {
+            self.survey_copies().await
+        } else {
+            Copies::default()
+        };
 
         manifest.trim(self.log_start());
         while manifest.end() < end {
             let next = manifest.end();
             let later = known.get(known.partition_point(|row| row.extent.end <= next));
             let old = later.copied().filter(|row| row.extent.contains(next));
+            if let Some(row) = old.filter(|row| !damaged.contains(&row.id)) {
+                manifest.push(row);
+                continue;
+            }
+            let until = old.map(|row| row.extent.end).or(later.map(|row| row.extent.start));
+            let until = until.unwrap_or(end);
+            if let Some(row) = self.put_copy(next..until, old.is_some(), &copies).await? {
+                manifest.push(row);
+                continue;
+            }
+            let starts = copies.starts().chain([self.partition.local_start()]);
+            let uncopied = next..starts.filter(|start| *start > next).fold(until, Offset::min);
             let row = match old {
-                Some(row) if !damaged.contains(&row.id) => row,
-                _ if next >= self.partition.local_start() => {
-                    let until = old.map(|row| row.extent.end).or(later.map(|row| row.extent.start));
-                    self.put_records(next..until.unwrap_or(end)).await?
-                }
                 Some(row) if loss == Loss::Accepted => {
-                    let end = row.extent.end.min(self.partition.local_start());
-                    self.put_gap(next..end, row.extent.last_append).await?
+                    copies.require_all(&uncopied)?;
+                    self.put_gap(uncopied, row.extent.last_append).await?
                 }
-                Some(row) => row,
+                Some(mut row) => {
+                    row.extent.end = uncopied.end;
+                    row
+                }
                 None => {
                     if listed.is_none() {
                         listed = Some(self.unlisted_rows(&known).await?);
                     }
                     let listed = listed.as_deref().unwrap_or_default();
                     let Some(row) = best_at(listed, next) else {
-                        let hole = next..self.hole_end(next, listed.iter().chain(later));
-                        manifest.push(self.fill_hole(hole, loss).await?);
+                        let starts = listed.iter().map(|row| row.extent.start);
+                        let end =
+                            starts.filter(|start| *start > next).fold(uncopied.end, Offset::min);
+                        manifest.push(self.fill_hole(next..end, loss, &copies).await?);
                         continue;
                     };
                     // Beyond the archive's end, the log has lost the command that had the checksum.
@@ -107,10 +127,42 @@ impl Leader<'_> {
             };
             manifest.push(row);
         }
+        let is_kept = |id: &ObjectId| manifest.rows.iter().any(|row| row.id == *id);
+        let old_ids = BTreeSet::from_iter(known.iter().map(|row| row.id));
+        let is_unchanged = manifest.rows.iter().all(|row| old_ids.contains(&row.id));
+        if !damaged.is_empty() && damaged.iter().all(is_kept) && is_unchanged {
+            return Ok(());
+        }
         self.rewrite = None;
         self.commit(manifest).await?;
         info!(group = %self.group(), "rebuilt the manifest of a partition");
         Ok(())
+    }
+
+    /// Uploads the first of `offsets` again. Returns `None` if no copy of them is intact.
+    async fn put_copy(
+        &self,
+        offsets: Range<Offset>,
+        has_object: bool,
+        copies: &Copies,
+    ) -> Result<Option<Row>, StoreError> {
+        let is_local = offsets.start >= self.partition.local_start();
+        let mut sources = Vec::from_iter(is_local.then_some(Source::Disk));
+        // Beyond the archive's end, a leader that lacks records restores its log first.
+        if offsets.start < self.partition.archive().extent.end {
+            sources.extend(copies.having(offsets.start));
+        }
+        sources.extend(has_object.then_some(Source::Store));
+        let mut failure = None;
+        for source in sources {
+            match self.put_from(source, offsets.clone()).await? {
+                Ok(row) => return Ok(Some(row)),
+                Err(error) if has_object && error.error_code() == Ok(ErrorCode::CorruptMessage) => {
+                }
+                Err(error) => failure = Some(error),
+            }
+        }
+        failure.map_or(Ok(None), |error| Err(call_failed(error)))
     }
 
     /// A gap or an unproven object would let the other replicas evict the only copies of the records.
@@ -167,13 +219,14 @@ impl Leader<'_> {
         Ok(concurrently(steps.into_iter()).await?.into_iter().flatten().collect())
     }
 
-    fn hole_end<'r>(&self, start: Offset, rows: impl Iterator<Item = &'r Row>) -> Offset {
-        let starts = rows.map(|row| row.extent.start).filter(|next| *next > start);
-        starts.fold(self.partition.local_start(), Offset::min)
-    }
-
-    async fn fill_hole(&self, hole: Range<Offset>, loss: Loss) -> Result<Row, StoreError> {
+    async fn fill_hole(
+        &self,
+        hole: Range<Offset>,
+        loss: Loss,
+        copies: &Copies,
+    ) -> Result<Row, StoreError> {
         if loss == Loss::Accepted {
+            copies.require_all(&hole)?;
             return self.put_gap(hole, self.partition.archive().extent.first_append).await;
         }
         self.refuse_while_restorable()?;

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_remote::{BLOCK_BYTES, Block, OBJECT_BYTES, ObjectBuilder};
+use tidelog_remote::{OBJECT_BYTES, ObjectBuilder};
 use tidelog_state::archive::Row;
 use tidelog_state::metadata::TierPolicy;
 use tidelog_types::Offset;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::transaction::Isolation;
 use tokio::time::Instant;
 
 use super::Leader;
-use crate::partition::{LogReader, append_time_at, wait_until_readable};
+use crate::Error;
+use crate::partition::{append_time_at, wait_until_readable};
+use crate::tiering::copies::Source;
 use crate::tiering::worker::Oldest;
 use crate::tiering::{StoreError, call_failed, failed};
 
@@ -99,16 +100,27 @@ impl Leader<'_> {
     }
 
     /// Uploads one object with the first of `offsets`.
-    pub(super) fn put_records(
+    pub(super) async fn put_records(&self, offsets: Range<Offset>) -> Result<Row, StoreError> {
+        self.put_from(Source::Disk, offsets).await?.map_err(call_failed)
+    }
+
+    /// Like [`Leader::put_records`], from any source. The inner error is that of the source.
+    pub(super) fn put_from(
         &self,
+        source: Source,
         offsets: Range<Offset>,
-    ) -> BoxFuture<'_, Result<Row, StoreError>> {
+    ) -> BoxFuture<'_, Result<Result<Row, Error>, StoreError>> {
         async move {
             let _memory = self.cx.core.tiering.objects.acquire().await;
             let mut object = ObjectBuilder::new(offsets.start);
             while !object.is_full() && object.end() < offsets.end {
                 let start = object.end();
-                let block = self.read_block(start..offsets.end).await?;
+                let block = match self.read_block(source, start..offsets.end).await {
+                    Ok(block) => block,
+                    // Another source may have the rest.
+                    Err(_) if start > offsets.start => break,
+                    Err(error) => return Ok(Err(error)),
+                };
                 object = self
                     .cx
                     .core
@@ -121,32 +133,9 @@ impl Leader<'_> {
                     .map_err(failed)?;
                 assert!(object.end() > start, "each block adds offsets to the object");
             }
-            self.cx
-                .bucket
-                .put_data(self.group(), self.cx.new_id(object.end().0, self.term), object)
-                .await
+            let id = self.cx.new_id(object.end().0, self.term);
+            self.cx.bucket.put_data(self.group(), id, object).await.map(Ok)
         }
         .boxed()
-    }
-
-    /// Does not wait for the read throttle: uploads that fall behind the producers would fill the disk.
-    async fn read_block(&self, mut offsets: Range<Offset>) -> Result<Block, StoreError> {
-        let mut reader = LogReader::new(self.partition.clone(), Isolation::ReadCommitted);
-        let mut block = Block::default();
-        while !offsets.is_empty() && block.bytes() < BLOCK_BYTES * 3 / 4 {
-            let read = reader
-                .read(&self.cx.core, offsets.start, BLOCK_BYTES - block.bytes())
-                .await
-                .map_err(call_failed)?;
-            block.batches.extend(
-                read.batches.into_iter().take_while(|batch| batch.base_offset() < offsets.end),
-            );
-            read.aborted.iter().for_each(|aborted| block.aborted.insert(aborted));
-            let next = block.end().filter(|end| *end > offsets.start);
-            offsets.start = next.ok_or_else(|| {
-                failed(format_args!("offset {} is not on the leader's disk yet", offsets.start))
-            })?;
-        }
-        Ok(block)
     }
 }
