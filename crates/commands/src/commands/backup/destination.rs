@@ -140,7 +140,11 @@ pub(super) async fn create_lenient(
     // If the broker is too old to report its default configs, continue without them. Such a broker
     // does not limit record timestamps, so there is no limit to override.
     let defaults = client.admin().topic_defaults().await.unwrap_or_default();
-    let is_set = |key: &str| configs.contains_key(key) || defaults.iter().any(|it| it.name == key);
+    let is_set = |key: &str| {
+        // The brokers give a hash to an indexed topic that names none.
+        let is_implied = key == KEY_HASH_CONFIG && has_index(configs);
+        is_implied || configs.contains_key(key) || defaults.iter().any(|it| it.name == key)
+    };
     let new = overrides(is_set).fold(new, |new, (key, value)| new.config(key, value));
     for (_, created) in client.admin().create_topics([new]).await? {
         let advice = format!(
@@ -149,6 +153,12 @@ pub(super) async fn create_lenient(
         created.map_err(|error| Failure::from(error).next_step(advice))?;
     }
     Ok(())
+}
+
+/// Whether a topic with these configs is read by key, although its producers choose the partitions.
+pub(super) fn has_index(configs: &BTreeMap<String, String>) -> bool {
+    let is_on = |key: &str| configs.get(key).is_some_and(|value| value == "true");
+    is_on("key.index") && !is_on("key.versions")
 }
 
 /// Applies the file's configs that its queues depend on. They must be set before the queues exist.

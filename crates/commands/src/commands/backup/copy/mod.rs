@@ -3,7 +3,7 @@
 //! A key has one source partition, so writing each partition's records in order keeps each key's
 //! order, for any new count. `placement` chooses the new partitions, `transfer` writes and verifies the
 //! records, `readers` moves the groups, and `subjects` gives the new topic its schemas. `newest` handles
-//! the keys of a compacted topic that are in several partitions.
+//! the keys of a compacted or indexed topic that are in several partitions.
 
 mod newest;
 mod placement;
@@ -19,12 +19,13 @@ use serde_json::json;
 use tidelog_client::admin::{ConfigSource, NewTopic, TopicDescription};
 use tidelog_client::{Client, Error};
 use tidelog_types::inventory;
+use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 use tidelog_types::{Offset, TopicName};
 
 use self::newest::Newest;
 use self::placement::Placement;
 use self::readers::Readers;
-use self::transfer::Transfer;
+use self::transfer::{Place, Transfer};
 use super::{CopyArgs, destination};
 use crate::commands::topic::mode;
 use crate::connection::{connect, describe_current};
@@ -73,7 +74,7 @@ pub(crate) async fn run(globals: &Globals, args: &CopyArgs) -> Result<ExitCode, 
     readers
         .warnings
         .iter()
-        .chain(&placement.warning().filter(|_| !newest::is_compacted(&source)))
+        .chain(&placement.warning().filter(|_| !newest::is_table(&source)))
         .for_each(|warning| warn(globals.color(), warning));
     note_differences(globals.color(), inventory::Path::Copy);
     let verdict = match records {
@@ -117,14 +118,16 @@ async fn copy(
         partitions: args.partitions,
         compression: args.compression.map(Into::into),
     };
-    let counts = transfer
-        .run(&vec![Offset::ZERO; source.partitions.len()], &|record| {
-            (!newest.supersedes(record)).then(|| placement.place(record)).transpose()
-        })
-        .await?;
+    let superseded: Place<'_> =
+        &|record| newest.supersedes(record).then(|| placement.place(record)).transpose();
+    let others: Place<'_> =
+        &|record| (!newest.supersedes(record)).then(|| placement.place(record)).transpose();
+    let passes =
+        Vec::from_iter(newest.keeps_superseded().then_some(superseded).into_iter().chain([others]));
+    let counts = transfer.run(&vec![Offset::ZERO; source.partitions.len()], &passes).await?;
     subjects::copy(client, source, target).await?;
     readers.commit(client, target, &counts).await?;
-    destination::restore_configs(client, target, &own_configs(source)).await?;
+    destination::restore_configs(client, target, &final_configs(source, placement)).await?;
     readers.finish_queues(client, target).await?;
     Ok((counts.iter().sum(), readers))
 }
@@ -149,7 +152,8 @@ pub(crate) async fn save_records(
     }
     let starts = Vec::from_iter(ranges.iter().map(|range| range.start));
     let transfer = Transfer { client, source, target, partitions, compression: None };
-    transfer.run(&starts, &|record| Ok(Some(record.partition))).await.map(drop)
+    let in_place: Place<'_> = &|record| Ok(Some(record.partition));
+    transfer.run(&starts, &[in_place]).await.map(drop)
 }
 
 async fn exists(client: &Client, topic: &TopicName, partitions: u32) -> Result<bool, Failure> {
@@ -166,6 +170,17 @@ async fn exists(client: &Client, topic: &TopicName, partitions: u32) -> Result<b
 fn own_configs(topic: &TopicDescription) -> Configs {
     let own = topic.configs.iter().filter(|config| config.source == ConfigSource::Topic);
     own.map(|config| (config.name.clone(), config.value.clone())).collect()
+}
+
+/// The configs of the finished copy. An indexed one enforces the hash that has placed its keys.
+fn final_configs(source: &TopicDescription, placement: &Placement<'_>) -> Configs {
+    let mut configs = own_configs(source);
+    if let Some(hash) = KeyHash::from_name(placement.hash.name())
+        && destination::has_index(&configs)
+    {
+        configs.insert(KEY_HASH_CONFIG.to_owned(), hash.name().to_owned());
+    }
+    configs
 }
 
 fn new_topic(source: &TopicDescription, args: &CopyArgs) -> NewTopic {

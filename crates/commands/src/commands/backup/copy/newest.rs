@@ -1,7 +1,8 @@
-//! Finds each key's newest value in a compacted topic that has gained partitions.
+//! Finds each key's newest value in a compacted or indexed topic that has misplaced keys.
 //!
-//! Such a topic can have a key in several partitions. The copy has it in one, where compaction keeps the record
-//! that was copied last. So only the partition with the newest record is copied for that key.
+//! Such a topic can have a key in several partitions. The copy has it in one, where compaction and reads by key
+//! take the record that was copied last. So the partition with the newest record is copied last for that key. The
+//! others are copied before it, unless the topic is compacted.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -25,6 +26,7 @@ pub(super) struct Newest {
     partitions: HashMap<[u64; 2], PartitionId>,
     /// The number of keys that are only in partitions where producers no longer write them.
     strays: usize,
+    is_compacted: bool,
 }
 
 /// A key's last record in one partition.
@@ -38,14 +40,14 @@ struct Last {
 }
 
 impl Newest {
-    /// Reads a compacted topic once. Fails if a key's newest record is in doubt.
+    /// Reads such a topic once. Fails if a key's newest record is in doubt.
     pub(super) async fn find(
         client: &Client,
         source: &TopicDescription,
         placement: &Placement<'_>,
     ) -> Result<Self, Failure> {
-        let mut newest = Self::default();
-        if !is_compacted(source) || source.partitions.len() == 1 || !placement.allows_misplaced() {
+        let mut newest = Self { is_compacted: is_compacted(source), ..Self::default() };
+        if !is_table(source) || source.partitions.len() == 1 || !placement.allows_misplaced() {
             return Ok(newest);
         }
         let partitions = stored::partitions(&source.name, source.partitions.len());
@@ -70,8 +72,10 @@ impl Newest {
                 offset: record.offset.0,
             });
         }
-        let is_stray = |records: &&Vec<Last>| !records.iter().any(|last| last.is_current);
-        newest.strays = keys.values().filter(is_stray).count();
+        if newest.is_compacted {
+            let is_stray = |records: &&Vec<Last>| !records.iter().any(|last| last.is_current);
+            newest.strays = keys.values().filter(is_stray).count();
+        }
         for (key, records) in keys.into_iter().filter(|(_, records)| records.len() > 1) {
             newest.partitions.insert(key, choose(source, records)?);
         }
@@ -87,12 +91,22 @@ impl Newest {
                 .is_some_and(|newest| *newest != record.partition)
     }
 
+    /// Whether there are superseded records that the copy must have too.
+    pub(super) fn keeps_superseded(&self) -> bool {
+        !self.is_compacted && !self.partitions.is_empty()
+    }
+
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         let counts = [
             (
                 self.partitions.len(),
                 "keys in several partitions",
-                "each was copied only from the partition with its newest record",
+                match self.is_compacted {
+                    true => "each was copied only from the partition with its newest record",
+                    false => {
+                        "each has kept its order within each partition, and its newest record is last"
+                    }
+                },
             ),
             (
                 self.strays,
@@ -110,9 +124,13 @@ impl Newest {
     }
 }
 
-pub(super) fn is_compacted(topic: &TopicDescription) -> bool {
-    let mut configs = topic.configs.iter();
-    configs.any(|config| config.name == "cleanup.policy" && config.value.contains("compact"))
+/// Whether a key's last record stands for the key.
+pub(super) fn is_table(topic: &TopicDescription) -> bool {
+    is_compacted(topic) || topic.config("key.index") == Some("true")
+}
+
+fn is_compacted(topic: &TopicDescription) -> bool {
+    topic.config("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Producers choose timestamps, so those count only if they agree with the key's current partition.

@@ -23,8 +23,8 @@ use crate::terminal::record::{Consumed, Input};
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 const IN_FLIGHT_MAX: usize = 64 * 1024;
 
-/// Chooses a record's partition in the target, or leaves the record out.
-type Place<'a> = &'a dyn Fn(&Consumed) -> Result<Option<PartitionId>, Failure>;
+/// Chooses a record's partition in the target, or leaves the record out of a pass.
+pub(super) type Place<'a> = &'a dyn Fn(&Consumed) -> Result<Option<PartitionId>, Failure>;
 
 #[derive(Debug)]
 pub(super) struct Transfer<'a> {
@@ -38,20 +38,21 @@ pub(super) struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    /// Copies each source partition from its entry in `starts` on. Returns the number of records in
-    /// each partition of the target.
+    /// Copies each source partition from its entry in `starts` on, once per pass. Returns the number
+    /// of records in each partition of the target.
     pub(super) async fn run(
         &self,
         starts: &[Offset],
-        place: Place<'_>,
+        passes: &[Place<'_>],
     ) -> Result<Vec<u64>, Failure> {
         self.client.admin().wait_for_leaders(self.target, LEADERS_TIMEOUT).await?;
         let held = self.target_ends().await?;
         let is_held = |record: &Consumed| record.offset.0 < held[record.partition.0 as usize];
         // The target may be any topic, so nothing is written to it before its records are checked.
         if held.iter().any(|count| *count > 0) {
-            let expected =
-                self.scan("checking", starts, place, async |record, _| Ok(is_held(record))).await?;
+            let expected = self
+                .scan("checking", starts, passes, async |record, _| Ok(is_held(record)))
+                .await?;
             self.compare(&expected, &held).await?;
         }
         // The last producer is the one in use.
@@ -76,7 +77,7 @@ impl Transfer<'_> {
             self.settle(&mut in_flight, IN_FLIGHT_MAX).await?;
             Ok(true)
         };
-        let expected = self.scan("copying", starts, place, write).await?;
+        let expected = self.scan("copying", starts, passes, write).await?;
         self.settle(&mut in_flight, 0).await?;
         let counts = self.target_ends().await?;
         self.compare(&expected, &counts).await.map(|()| counts)
@@ -95,7 +96,7 @@ impl Transfer<'_> {
         &self,
         label: &'static str,
         starts: &[Offset],
-        place: Place<'_>,
+        passes: &[Place<'_>],
         mut visit: impl AsyncFnMut(&Consumed, Compression) -> Result<bool, Failure>,
     ) -> Result<Sums, Failure> {
         let partitions = stored::partitions(self.source, starts.len());
@@ -114,15 +115,15 @@ impl Transfer<'_> {
         let mut next = vec![Offset::ZERO; self.partitions as usize];
         let mut sums = Sums::default();
         let mut done = 0;
-        for ((partition, start), end) in partitions
-            .into_iter()
-            .zip(starts)
-            .zip(ends)
-            .filter(|((_, start), end)| *start < end.offset)
-        {
-            let mut reader =
-                stored::reader(self.client, [(partition, Position::Offset(start), end.offset)])
-                    .await?;
+        let ranges = partitions.into_iter().zip(starts).zip(ends);
+        let ranges = ranges.filter(|((_, start), end)| *start < end.offset);
+        let ranges = Vec::from_iter(
+            ranges
+                .map(|((partition, start), end)| (partition, Position::Offset(start), end.offset)),
+        );
+        let reads = passes.iter().flat_map(|place| ranges.iter().map(move |range| (place, range)));
+        for (place, range) in reads {
+            let mut reader = stored::reader(self.client, [range.clone()]).await?;
             while let Some(record) = reader.recv().await? {
                 let compression = record.compression;
                 let mut record = consumed(record);
