@@ -16,7 +16,7 @@ pytestmark = pytest.mark.tidelog_only
 ODD = 'a "b"\t<ü>'
 SETUP = """
 topic defaults --set retention.ms=30d -y
-topic create orders -p 3 -c deletion.protection=true -c cleanup.policy=delete,compact
+topic create orders -p 3 -c deletion.protection=true -c cleanup.policy=delete,compact -c queue.protection=false
 topic create seats -c key.versions=true -c key.partition.delimiter=00
 queue create emails -p 2 --ordered --dedup-window 1h
 queue create audit --topic orders --no-dead-letter-queue

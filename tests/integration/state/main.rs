@@ -14,6 +14,7 @@ mod group_model;
 mod group_rules;
 mod group_scripts;
 mod kafka_topics;
+mod key_placement;
 mod metadata_diffs;
 mod metadata_scripts;
 mod mirrors;

@@ -17,7 +17,7 @@ use crate::combined::{DEAD_MIXED, MIXED};
 use crate::dice::Dice;
 use crate::invariants::the_removed_hold_nothing::{self, Seen, SeenPartition};
 use crate::kafka::RECREATED;
-use crate::keys::REGISTERS;
+use crate::keys::{PROFILES, REGISTERS};
 use crate::mirroring::EVENTS;
 use crate::queues::{DEAD_JOBS, JOBS};
 use crate::roster::Roster;
@@ -225,6 +225,7 @@ impl Stage {
             (self.plan.queues, JOBS),
             (self.plan.queues, DEAD_JOBS),
             (self.plan.keys, REGISTERS),
+            (self.plan.has_only_keys, PROFILES),
             (self.plan.combined, MIXED),
             (self.plan.combined, DEAD_MIXED),
             (self.plan.mirror, EVENTS),

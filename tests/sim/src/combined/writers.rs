@@ -35,6 +35,9 @@ fn value(id: Id, limit: Option<usize>, dice: &mut Dice) -> Vec<u8> {
     value
 }
 
+/// The share of an ordered queue's produced records that go to a random partition.
+const MISPLACED_PERCENT: u64 = 10;
+
 impl Mix<'_> {
     /// Sends through the queue. Some messages have a delay or a short TTL.
     pub(super) async fn send(&self) {
@@ -64,7 +67,7 @@ impl Mix<'_> {
     pub(super) async fn produce(&self) {
         let (producer, mut dice) = (self.producer().await, self.dice("producer"));
         while self.has_room(&mut dice).await {
-            self.produce_one(&producer, &mut dice).await;
+            self.produce_one(&producer, MISPLACED_PERCENT, &mut dice).await;
         }
     }
 
@@ -72,7 +75,8 @@ impl Mix<'_> {
     pub(super) async fn produce_early(&self) {
         let (producer, mut dice) = (self.producer().await, self.dice("early producer"));
         for _ in 0..30 {
-            self.produce_one(&producer, &mut dice).await;
+            // A misplaced key would make the topic refuse an ordered queue.
+            self.produce_one(&producer, 0, &mut dice).await;
         }
         sleep(Duration::from_secs(2)).await;
     }
@@ -109,7 +113,7 @@ impl Mix<'_> {
         }
     }
 
-    async fn produce_one(&self, producer: &Producer, dice: &mut Dice) {
+    async fn produce_one(&self, producer: &Producer, misplaced_percent: u64, dice: &mut Dice) {
         let mut planned = self.plan_message(Fate::Unknown, dice);
         let limit = dice.percent(LARGE_PERCENT).then_some(self.recipe.batch_bytes_max() - 80);
         planned.is_poison |= limit.is_some() && dice.percent(50);
@@ -118,7 +122,7 @@ impl Mix<'_> {
         let mut record = Record::to(MIXED).key(planned.key.to_string());
         record = record.value(value(id, limit, dice)).header(PRIORITY, priority_of(id).to_string());
         record = record.timestamp(Timestamp(SimClock::default().now().0 + shift));
-        if self.recipe.has_key_hash() && dice.percent(10) {
+        if self.recipe.has_key_hash() && dice.percent(misplaced_percent) {
             // Another client's partitioner.
             record = record.partition(PartitionId(dice.within(0..2) as u32));
         }

@@ -12,9 +12,12 @@
 //! - `keys_are_linearizable`: a read or a conflict shows a state of the history, and no operation sees
 //!   an older version than one that had completed before it began.
 //! - `tokens_see_their_writes`: a read with the token of a write sees at least that write.
+//! - `reads_by_key_are_current`: whichever partitions producers choose, a read of an indexed topic
+//!   returns the last acked write, or fails.
 //! - `keys_recover`: after the load, every history can be read.
 
 mod ledger;
+mod placement;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,6 +29,7 @@ use tidelog_client::{Client, ErrorCode};
 use tokio::time::sleep;
 
 use self::ledger::{Ledger, Seen, Sighting, Write};
+pub(crate) use self::placement::PROFILES;
 use crate::dice::Dice;
 use crate::faults::Kind;
 use crate::torn_tail_wait::Needs;
@@ -55,7 +59,10 @@ impl Stage {
         let client = self.client("registrar").await;
         self.create_registers(&client).await?;
         let ledgers = RefCell::new(BTreeMap::from(KEYS.map(|key| (key, Ledger::default()))));
-        join_all((1..=CLIENTS).map(|number| Writer::run(&self, &ledgers, number))).await;
+        let writers = join_all((1..=CLIENTS).map(|number| Writer::run(&self, &ledgers, number)));
+        let profiler =
+            async { if self.plan.has_only_keys { placement::run(&self).await } else { Ok(()) } };
+        tokio::join!(writers, profiler).1?;
         let keeps_ids = self.plan.faults.iter().all(|fault| fault.kind != Kind::ClockJump);
         for (key, ledger) in ledgers.into_inner() {
             let mut history = Vec::new();
