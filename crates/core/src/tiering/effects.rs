@@ -42,9 +42,11 @@ pub(super) struct Capture {
 
 impl Capture {
     pub(super) async fn of(partition: &Partition) -> Result<Self, StoreError> {
-        let progress = partition.watermarks().progress;
+        let log_start = partition.watermarks().progress.log_start;
         let queues = partition.queue_tables().await.map_err(failed)?;
-        Ok(Self { log_start: progress.log_start, high_watermark: progress.high_watermark, queues })
+        // A restore dates the tables by the record at this offset, which must be newer than they are.
+        let high_watermark = partition.watermarks().progress.high_watermark;
+        Ok(Self { log_start, high_watermark, queues })
     }
 }
 

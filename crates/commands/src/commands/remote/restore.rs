@@ -30,7 +30,7 @@ pub(crate) struct ClusterArgs {
     /// Own the lost cluster's objects, so that retention deletes them; leave it out for a rehearsal
     #[arg(long)]
     take_over: bool,
-    /// Give the groups the offsets from when all topics were complete, so that they repeat input whose output was lost. With false, they skip that input
+    /// Rewind the groups and queues to when all topics were complete, so that they repeat input whose output was lost. With false, they skip that input
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value_t = true, action = ArgAction::Set)]
     rewind_groups: bool,
     #[command(flatten)]
@@ -104,7 +104,7 @@ pub(crate) async fn cluster(globals: &Globals, args: ClusterArgs) -> Result<Exit
         if !globals.yes {
             eprintln!("{}", cluster_page(&backup, Zone::Utc).to_plain());
         }
-        let rewind = if args.rewind_groups { ", and rewinds its groups" } else { "" };
+        let rewind = if args.rewind_groups { ", and rewinds its groups and queues" } else { "" };
         confirm(globals, &format!("this restores cluster {id}{ownership}{rewind}"))?;
         restore.cluster_id = Some(id.clone());
         restore.dry_run = false;

@@ -21,7 +21,7 @@ use crate::partition::{append_mirrored, decode};
 use crate::tiering::custody::Intent;
 use crate::tiering::effects::has_unsaved_letters;
 use crate::tiering::restore::archived::{Archived, shortfall};
-use crate::tiering::restore::report;
+use crate::tiering::restore::{queues, report};
 use crate::tiering::store::damage;
 use crate::tiering::{StoreError, call_failed, failed};
 
@@ -43,6 +43,11 @@ impl Leader<'_> {
         let complete_to = found.complete_to();
         if machine.tiering().plan().accepts_loss.contains(&group.topic) {
             self.accept_damage(&mut found).await?;
+        }
+        let tiering = machine.tiering();
+        let rewind_to = tiering.plan().rewind_to.filter(|_| tiering.is_restoring_cluster());
+        if let Some((origin, time)) = origin.zip(rewind_to) {
+            queues::rewind(&self.cx, origin, group, time, &mut found).await?;
         }
         let Archived { mut manifest, mut backup, .. } = found;
         let provenance = backup.provenance.take().unwrap_or_default();
@@ -110,11 +115,8 @@ impl Leader<'_> {
         for queue in
             machine.queues().on_topic(group.topic).filter(|queue| queue.start == Start::Latest)
         {
-            let cursor = if queue.owns_topic || group.partition.0 >= queue.initial_partitions {
-                manifest.log_start
-            } else {
-                backup.high_watermark.clamp(manifest.log_start, manifest.end())
-            };
+            let end = backup.high_watermark.min(manifest.end());
+            let cursor = queues::first_job(queue, group.partition, manifest.log_start, end);
             backup.queues.add_if_missing(queue.id, Table::new(cursor, machine.protects(queue)));
         }
         let now = self.cx.core.now();

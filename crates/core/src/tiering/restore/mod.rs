@@ -2,7 +2,8 @@
 //!
 //! 1. The call makes a [`preview`], and commits the definitions with the ends that it has found. The topics
 //!    refuse all clients.
-//! 2. Each partition's leader adopts its archive, at least up to that end, see `leader::adoption`.
+//! 2. Each partition's leader adopts its archive, at least up to that end, see `leader::adoption`. In the
+//!    restore of a cluster, it rewinds the [`queues`].
 //! 3. The controller stores the committed [`offsets`] of a cluster, or the [`deleted_offsets`] of a topic.
 //! 4. The controller opens the topics.
 //!
@@ -14,6 +15,7 @@ mod deleted_offsets;
 pub(super) mod notes;
 pub(crate) mod offsets;
 pub(super) mod preview;
+pub(super) mod queues;
 pub(super) mod repeated;
 pub(super) mod report;
 
