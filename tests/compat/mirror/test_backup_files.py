@@ -73,6 +73,19 @@ def test_a_renamed_import_into_the_same_cluster_can_be_decoded(east):
     assert east.run("consume renamed --until end").split() == ['{"deleted":1}', '{"cents":1}']
 
 
+@pytest.mark.parametrize("is_subject_deleted", [False, True])
+def test_a_copy_decodes_the_records_of_deleted_versions(east, is_subject_deleted):
+    for field in ("deleted", "cents"):
+        produce_typed(east, field)
+    east.run("schema delete orders-value" + ("" if is_subject_deleted else " --version 1"))
+    east.run("topic copy orders copy --partitions 1 --partitioner murmur2")
+    assert east.run("consume copy --until end").split() == ['{"deleted":1}', '{"cents":1}']
+    if is_subject_deleted:
+        assert "copy-value" not in east.registry("/subjects")
+    else:
+        assert east.registry("/subjects/copy-value/versions") == [1]
+
+
 def test_an_import_registers_referenced_schemas_first(east, west):
     east.register("shared", "cents")
     schema = {"type": "record", "name": "Order", "fields": [{"name": "event", "type": "Event"}]}

@@ -34,6 +34,23 @@ impl SchemaIds {
         self.0.contains(&id)
     }
 
+    /// The schemas of these ids that `subject` has, even as soft-deleted versions.
+    pub(super) async fn in_subject(
+        &self,
+        client: &Client,
+        subject: &str,
+    ) -> Result<Vec<Registered>, Failure> {
+        let mut schemas = Vec::new();
+        for id in &self.0 {
+            match look_up(client, *id).await {
+                Err(failure) if failure.is_denied() => {}
+                found => schemas.extend(found?),
+            }
+        }
+        schemas.retain(|schema| schema.subjects.iter().any(|name| name == subject));
+        Ok(schemas)
+    }
+
     /// Returns what a backup of this format `version` holds. Leaves out the ids that the registry lacks.
     pub(super) async fn save(
         self,

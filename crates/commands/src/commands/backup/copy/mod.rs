@@ -11,6 +11,7 @@ mod readers;
 mod subjects;
 mod transfer;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::ExitCode;
@@ -26,6 +27,7 @@ use self::newest::Newest;
 use self::placement::Placement;
 use self::readers::Readers;
 use self::transfer::{Place, Transfer};
+use super::schemas::SchemaIds;
 use super::{CopyArgs, destination};
 use crate::commands::topic::mode;
 use crate::connection::{connect, describe_current};
@@ -120,12 +122,16 @@ async fn copy(
     };
     let superseded: Place<'_> =
         &|record| newest.supersedes(record).then(|| placement.place(record)).transpose();
-    let others: Place<'_> =
-        &|record| (!newest.supersedes(record)).then(|| placement.place(record)).transpose();
+    let schema_ids = RefCell::new(SchemaIds::default());
+    let others: Place<'_> = &|record| {
+        schema_ids.borrow_mut().add(record.content.key.as_deref());
+        schema_ids.borrow_mut().add(record.content.value.as_deref());
+        (!newest.supersedes(record)).then(|| placement.place(record)).transpose()
+    };
     let passes =
         Vec::from_iter(newest.keeps_superseded().then_some(superseded).into_iter().chain([others]));
     let counts = transfer.run(&vec![Offset::ZERO; source.partitions.len()], &passes).await?;
-    subjects::copy(client, source, target).await?;
+    subjects::copy(client, source, target, &schema_ids.take(), &mut readers.warnings).await?;
     readers.commit(client, target, &counts).await?;
     destination::restore_configs(client, target, &final_configs(source, placement)).await?;
     readers.finish_queues(client, target).await?;

@@ -1,5 +1,7 @@
 //! Gives the copy of a topic the subjects `TOPIC-key` and `TOPIC-value` of its source. Serializers and
 //! schema validation look for them under the new name. Equivalent schemas keep their ids.
+//!
+//! As in an import, a soft-deleted version that records still use is soft-deleted in the copy too.
 
 use tidelog_client::Client;
 use tidelog_client::admin::TopicDescription;
@@ -7,12 +9,16 @@ use tidelog_client::schemas::Setting;
 use tidelog_types::TopicName;
 use tidelog_types::schema::Compatibility;
 
+use crate::commands::backup::schemas::SchemaIds;
 use crate::terminal::Failure;
 
+/// `used` has the schema ids of the records.
 pub(super) async fn copy(
     client: &Client,
     source: &TopicDescription,
     target: &TopicName,
+    used: &SchemaIds,
+    warnings: &mut Vec<String>,
 ) -> Result<(), Failure> {
     let schemas = client.schemas();
     let subjects = schemas.subjects().await?;
@@ -23,7 +29,8 @@ pub(super) async fn copy(
             Err(failure) if subject.is_none() && failure.is_denied() => continue,
             settings => settings?,
         };
-        if let Some(subject) = subject {
+        let mut deleted = used.in_subject(client, &from).await?;
+        if subject.is_some() || !deleted.is_empty() {
             // The source's level may have been looser when it took its older versions.
             schemas
                 .configure(
@@ -31,10 +38,22 @@ pub(super) async fn copy(
                     &[Setting::Mode(None), Setting::Compatibility(Some(Compatibility::None))],
                 )
                 .await?;
-            for version in &subject.versions {
-                schemas
-                    .register(&to, &schemas.version(&from, Some(*version)).await?.schema)
-                    .await?;
+            let mut live = Vec::new();
+            for version in subject.map_or(&[][..], |subject| &subject.versions[..]) {
+                let found = schemas.version(&from, Some(*version)).await?;
+                deleted.retain(|other| other.id != found.id);
+                live.push(schemas.register(&to, &found.schema).await?.1);
+            }
+            for found in deleted {
+                match schemas.register(&to, &found.schema).await {
+                    Ok((_, version)) if live.contains(&version) => {}
+                    // Its references may be deleted too, and a retry would fail again.
+                    Err(error) if error.code().is_some() && !found.schema.references.is_empty() => {
+                        let id = found.id;
+                        warnings.push(format!("cannot copy deleted schema {id} to {to}: {error}"));
+                    }
+                    registered => drop(schemas.delete(&to, Some(registered?.1)).await?),
+                }
             }
             schemas.configure(Some(&to), &[Setting::Compatibility(None)]).await?;
         }
