@@ -16,10 +16,14 @@ pub struct AppendError {
     /// The first records that break a rule of the topic, in order. Empty if the batch failed for
     /// another reason.
     pub records: Box<[RecordError]>,
-    /// Whether those records are all misplaced tombstones, whose keys the partition may store.
-    pub(crate) is_for_tombstones: bool,
     /// Boxed, because the result of every batch has room for this error.
-    _memory: Option<Box<Reservation>>,
+    details: Option<Box<Details>>,
+}
+
+#[derive(Debug, Default)]
+struct Details {
+    is_for_tombstones: bool,
+    memory: Option<Reservation>,
 }
 
 /// A record that breaks a rule of its topic.
@@ -34,7 +38,12 @@ pub struct RecordError {
 
 impl AppendError {
     pub(crate) fn new(error: Error, records: Vec<RecordError>) -> Self {
-        Self { error, records: records.into(), is_for_tombstones: false, _memory: None }
+        Self { error, records: records.into(), details: None }
+    }
+
+    /// Whether the batch failed only for misplaced tombstones, whose keys the partition may store.
+    pub(crate) fn is_for_tombstones(&self) -> bool {
+        self.details.as_ref().is_some_and(|details| details.is_for_tombstones)
     }
 
     /// Keeps the first record, and as many more as `budget` has room for. A tiny compressed batch can
@@ -46,18 +55,26 @@ impl AppendError {
             |record: &&RecordError| memory.grow(size_of::<RecordError>() + record.message.len());
         let more = records.iter().skip(1).take_while(fits).count();
         records.truncate(1 + more);
-        Self { records: records.into(), _memory: Some(Box::new(memory)), ..self }
+        let mut details = self.details.unwrap_or_default();
+        details.memory = Some(memory);
+        Self { error: self.error, records: records.into(), details: Some(details) }
     }
 }
 
 impl From<Invalid> for AppendError {
     fn from(invalid: Invalid) -> Self {
-        let may_be_stored = |error: &BatchError| matches!(error, BatchError::Misplaced { is_tombstone: true, placement, .. } if !placement.is_confirmed);
+        let may_be_stored = |error: &BatchError| match error {
+            BatchError::Misplaced { is_tombstone, placement, .. } => {
+                *is_tombstone && !placement.is_confirmed
+            }
+            _ => false,
+        };
         let is_for_tombstones = may_be_stored(&invalid.error)
             && invalid.records.iter().all(|(_, error)| may_be_stored(error));
         let records = invalid.records.into_iter();
         let records = records.map(|(index, err)| RecordError { index, message: err.to_string() });
-        Self { is_for_tombstones, ..Self::new(invalid_batch(invalid.error), records.collect()) }
+        let details = Some(Box::new(Details { is_for_tombstones, memory: None }));
+        Self { details, ..Self::new(invalid_batch(invalid.error), records.collect()) }
     }
 }
 

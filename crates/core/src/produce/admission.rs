@@ -59,7 +59,7 @@ impl Admission {
     pub(super) async fn prepare(&self, session: &Session) -> Result<Prepared, AppendError> {
         let Reserved { cluster, replica, content, deadline, .. } = &self.reserved;
         let batch = match self.reserved.validate(&session.core).await {
-            Err(refusal) if refusal.is_for_tombstones => {
+            Err(refusal) if refusal.is_for_tombstones() => {
                 Box::pin(validate_tombstones(&session.core, &self.reserved, refusal)).await?
             }
             validated => validated?,
@@ -86,7 +86,7 @@ impl Admission {
             return None;
         }
         match self.reserved.validate_now()? {
-            Err(refusal) if refusal.is_for_tombstones => None,
+            Err(refusal) if refusal.is_for_tombstones() => None,
             validated => Some(validated.map(|batch| Prepared { batch, number: None })),
         }
     }
