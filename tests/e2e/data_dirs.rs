@@ -100,6 +100,20 @@ async fn a_replica_whose_folder_is_removed_is_repaired_after_its_next_write() {
     until("the replica is repaired", async || segment_with("after the removal").is_some()).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_only_replica_whose_folder_is_removed_stops_acking() {
+    let mut stage = Stage::with(1, |_| ()).await;
+    stage.start_all().await;
+    let bootstrap = stage.cluster.bootstrap().join(",");
+    let produce = || run_with(&["produce", "t", "-b", &bootstrap, "--timeout", "2s"], b"record\n");
+    run(&["topic", "create", "t", "-b", &bootstrap]).succeeded();
+    produce().succeeded();
+    let described = run(&["topic", "describe", "t", "-o", "json", "-b", &bootstrap]).item();
+    let folder = format!("{}-0", described["id"].as_str().unwrap());
+    fs::remove_dir_all(stage.cluster.broker(1).data_dir().join(folder)).unwrap();
+    until("a write fails", async || produce().code != 0).await;
+}
+
 /// A file system that has shut down drops its dirty pages when it is unmounted, without a reboot.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root and a loop device"]

@@ -80,6 +80,15 @@ impl Log {
         let segment = Arc::clone(self.state().last());
         matches!(self.env.disk.exists(&segment.path), Ok(false)).then(|| segment.first_index())
     }
+
+    /// Fails the log if the file of its active segment does not exist. Writes to that file would still
+    /// succeed, but no restart could find them. Blocks.
+    pub fn fail_without_active_segment(&self) {
+        if let Some(segment) = self.missing_active_segment() {
+            let message = format!("the file of the active segment {segment} was deleted");
+            self.poison(std::io::Error::other(message));
+        }
+    }
 }
 
 impl Scrub {

@@ -422,6 +422,9 @@ impl Shared {
                 }
             }
             DamagedFile::Entries | DamagedFile::FirstStart if self.is_alone(group) => {
+                let log = Arc::clone(log);
+                // If the executor has stopped, so has the log.
+                let _ = self.blocking(move || log.fail_without_active_segment()).await;
                 Err(format!("{reason}; there is no other replica to repair it from"))
             }
             // The metadata replica cannot go offline for a repair. Roll its active segment instead,
