@@ -149,11 +149,15 @@ impl Replica {
                 ChangeMembers::AddNodes(nodes.into_iter().map(|node| (node, ())).collect())
             }
             Next::Vote(nodes) => {
-                let removes = stored.voter_ids().any(|voter| !nodes.contains(&voter));
-                // A removed voter deletes its replica, which may have the last copy of some records.
-                if removes
-                    && self.complete_among(nodes.clone(), LogIndex::ZERO).await.len() * 2
-                        <= nodes.len()
+                // A removed voter deletes its replica, which may have the last copy of some records:
+                // those of a damaged object that is being repaired, or those that the others lack.
+                let removed = Vec::from_iter(stored.voter_ids().filter(|id| !nodes.contains(id)));
+                let feeds_repair =
+                    |voter: &NodeId| live(voter) && self.start.holds_snapshot(term, voter.broker);
+                if removed.iter().any(feeds_repair)
+                    || !removed.is_empty()
+                        && self.complete_among(nodes.clone(), LogIndex::ZERO).await.len() * 2
+                            <= nodes.len()
                 {
                     return Ok(MemberStep::Waiting { learners: Vec::new() });
                 }
