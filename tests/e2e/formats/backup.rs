@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use tidelog_client::queue::Message;
+use tidelog_client::schemas::SchemaId;
 
 use super::{ask, home};
 use crate::command::run;
@@ -36,7 +37,7 @@ async fn start() -> Stage {
 
 /// With `UPDATE=1`, creates the sample of a new version.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stored_backup_restores_its_queue_and_names_its_schema() {
+async fn a_stored_backup_restores_its_queue_and_its_schema() {
     let latest = latest_version();
     if !sample(latest).exists() && std::env::var_os("UPDATE").is_some() {
         write(&start().await, &sample(latest)).await;
@@ -46,7 +47,8 @@ async fn a_stored_backup_restores_its_queue_and_names_its_schema() {
         let path = sample(version);
         let imported =
             ask(&stage, &["topic", "import", path.to_str().unwrap(), "-o", "jsonl"], b"");
-        assert!(imported.stderr.contains("lacks schema ids that the records have (1)"));
+        let schema = stage.client().await.schemas().by_id(SchemaId(1)).await.unwrap();
+        assert_eq!(schema.subjects, ["jobs-value"]);
         let report: Value = serde_json::from_str(&imported.stdout).unwrap();
         assert_eq!(report["queues"], json!([{"name": "jobs", "namespace": ""}]));
 
@@ -56,7 +58,7 @@ async fn a_stored_backup_restores_its_queue_and_names_its_schema() {
         let progress = &described.partitions[0];
         assert_eq!((progress.ready, progress.delayed), (3, 1), "{progress:?}");
         let received = out(&stage, "queue receive jobs -n 3 --wait 30s");
-        assert_eq!(received, format!("leased\nready\n{TYPED}\n"));
+        assert_eq!(received, "leased\nready\n\"text\"\n");
     }
 }
 

@@ -5,12 +5,14 @@
 //! data has transactions, from folder 9 on, queues, from folder 12 on, priorities, from folder 13
 //! on, mirrors, and from folder 14 on, tiered topics with their `bucket`. Folder 15 adds a merged
 //! segment, folder 16 the users of routes, folder 17 claims and recovery points, folder 18 the
-//! ledgers of mirrors, and folder 19 a metadata snapshot in the tagged layout, with reports.
+//! ledgers of mirrors, folder 19 a metadata snapshot in the tagged layout, with reports, and folder 20
+//! the fields of the safe defaults.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test
 //! --workspace --test e2e formats` adds a new directory. Never modify a released one.
 
 mod backup;
+mod defaults;
 mod events;
 mod journal;
 mod kafka;
@@ -28,6 +30,7 @@ use std::time::Duration;
 
 use tidelog_log::disk::OsDisk;
 use tidelog_log::dump;
+use tidelog_types::FeatureLevels;
 use tokio::time::sleep;
 
 use crate::command::{Ended, run, run_with};
@@ -103,6 +106,9 @@ async fn data_of_every_format_is_read() {
             events::check(&stage);
         }
 
+        if expected.contains(defaults::IN_LOG) {
+            defaults::check(&stage);
+        }
         if expected.contains(mirrors::IN_LOG) {
             mirrors::check(&stage, &expected);
         }
@@ -171,6 +177,12 @@ fn the_formats_of_every_release_have_a_sample() {
             2,
             "metadata snapshot\t16\npartition snapshot\t8\ngroup snapshot\t4\narchive\t2\n",
         ),
+        (
+            "2d03d564",
+            "19",
+            2,
+            "metadata snapshot\t26\npartition snapshot\t26\ngroup snapshot\t26\narchive\t26\n",
+        ),
     ];
     for (release, folder, segment, snapshots) in releases {
         let formats = fs::read_to_string(home().join(folder).join("formats.txt")).unwrap();
@@ -218,6 +230,7 @@ async fn what_is_written_now_is_among_them() {
         transactions::IN_LOG,
         queues::IN_LOG,
         events::IN_LOG,
+        defaults::IN_LOG,
         mirrors::IN_LOG,
         tiering::IN_LOG,
     ];
@@ -238,7 +251,10 @@ fn formats() -> String {
     let told = run(&["version"]).succeeded().stdout;
     let is_on_disk = |line: &&str| ON_DISK.iter().any(|name| line.starts_with(name));
     let codecs = format!("codecs\t{}", CODECS.join(" "));
-    told.lines().filter(is_on_disk).chain([&codecs[..]]).map(|line| format!("{line}\n")).collect()
+    // A level adds tagged fields without changing a format's version.
+    let level = format!("feature level\t{}", FeatureLevels::SUPPORTED.max);
+    let lines = told.lines().filter(is_on_disk).chain([&codecs[..], &level[..]]);
+    lines.map(|line| format!("{line}\n")).collect()
 }
 
 /// Adds and removes a broker, so that the metadata holds the time of a removal.
@@ -284,6 +300,7 @@ async fn write(
     queues::write(stage, queues::IN_SNAPSHOT).await;
     queues::write_priorities(stage, queues::IN_SNAPSHOT);
     events::write(stage, events::IN_SNAPSHOT);
+    defaults::write(stage, defaults::IN_SNAPSHOT);
     mirrors::write(stage, source, mirrors::IN_SNAPSHOT).await;
     tiering::write(stage, tiering::IN_SNAPSHOT);
     kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
@@ -293,6 +310,7 @@ async fn write(
     queues::write(stage, queues::IN_LOG).await;
     queues::write_priorities(stage, queues::IN_LOG);
     events::write(stage, events::IN_LOG);
+    defaults::write(stage, defaults::IN_LOG);
     mirrors::write(stage, source, mirrors::IN_LOG).await;
     tiering::write(stage, tiering::IN_LOG);
     security::write(stage, secrets, security::IN_LOG);
