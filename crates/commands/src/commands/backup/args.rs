@@ -14,7 +14,8 @@ use crate::terminal::{Codec, parse_duration};
 #[command(
     after_help = "Exports each partition up to the end offset it had when the export began. The file holds \
      the records with their offsets and timestamps, the topic's configs and partition count, its \
-     groups' offsets, its schemas, its queues with their progress and bindings, and checksums. It appears under its final name only \
+     groups' offsets, its schemas, its queues with their progress and bindings, and checksums. It \
+     appears under its final name only \
      when complete. Restore it with `tidelog topic import`."
 )]
 pub(crate) struct ExportArgs {
