@@ -190,7 +190,9 @@ def test_an_omitted_config_needs_yes_even_if_the_records_are_recent(admin, name,
     assert admin.configs(name) == config
 
 
-@pytest.mark.parametrize(("ahead_s", "retention", "deleted"), [(1800, 1, True), (-7200, "1h", False)])
+@pytest.mark.parametrize(
+    ("ahead_s", "retention", "deleted"), [(1800, 1, True), (-7200, "1h", False)]
+)
 def test_the_preview_goes_by_append_times(admin, name, ahead_s, retention, deleted):
     admin.run(f"topic create {name}")
     line = json.dumps({"value": "v", "timestamp": int((time.time() + ahead_s) * 1000)})

@@ -109,7 +109,9 @@ class Model:
         ]
         if resource in self.alternates and not routes:
             routes.append(self.alternates[resource])
-        further = (self._follow(route.destination, key, is_open) for route in filter(is_open, routes))
+        further = (
+            self._follow(route.destination, key, is_open) for route in filter(is_open, routes)
+        )
         return set().union(*further)
 
     def _hand_over[Key](self, routes: dict[Key, Route], user: str) -> None:
