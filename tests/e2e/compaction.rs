@@ -255,7 +255,7 @@ async fn compaction_is_switched_on_and_off_while_a_topic_lives() {
     run_with(&["produce", TOPIC, "-b", &list], b"no key\n").succeeded();
     assert_eq!(count(), 401);
 
-    let set = |set: &str| tidelog(&["topic", "config", TOPIC, "--set", set]).succeeded();
+    let set = |set: &str| tidelog(&["topic", "config", TOPIC, "--set", set, "-y"]).succeeded();
     set("cleanup.policy=compact");
     set("min.cleanable.dirty.ratio=0");
     set("segment.ms=1");

@@ -108,8 +108,8 @@ async fn an_only_replica_whose_folder_is_removed_stops_acking() {
     let produce = || run_with(&["produce", "t", "-b", &bootstrap, "--timeout", "2s"], b"record\n");
     run(&["topic", "create", "t", "-b", &bootstrap]).succeeded();
     produce().succeeded();
-    let described = run(&["topic", "describe", "t", "-o", "json", "-b", &bootstrap]).item();
-    let folder = format!("{}-0", described["id"].as_str().unwrap());
+    let described = run(&["topic", "describe", "t", "-o", "json", "-b", &bootstrap]).items();
+    let folder = format!("{}-0", described[0]["id"].as_str().unwrap());
     fs::remove_dir_all(stage.cluster.broker(1).data_dir().join(folder)).unwrap();
     until("a write fails", async || produce().code != 0).await;
 }
