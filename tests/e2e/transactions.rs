@@ -83,7 +83,9 @@ async fn a_backup_has_only_the_committed_records() {
     let open = write(&mut producer, "open").await;
     let file = stage.dir().join("ledger.jsonl");
     let export = ["topic", "export", TOPIC, "--to", file.to_str().unwrap()];
-    tidelog(&stage, &[&export[..], &["--wait", "1s"]].concat()).refused(1, &["open transaction"]);
+    let timed_out = tidelog(&stage, &[&export[..], &["--wait", "1s"]].concat());
+    assert!(timed_out.code == 1 && timed_out.stderr.contains("raise --wait"), "{timed_out:?}");
+    assert!(!file.exists());
     open.abort().await.unwrap();
     tidelog(&stage, &export).succeeded();
     tidelog(&stage, &["topic", "import", file.to_str().unwrap(), "--into", "copy"]).succeeded();

@@ -27,12 +27,13 @@ use crate::gate::Gates;
 use crate::groups::coordinator::{Lags, Sessions};
 use crate::identity::Identity;
 use crate::index::{self, Index};
-use crate::keys::PlacementChecks;
+use crate::key_placement::PlacementChecks;
 use crate::limits::budget::Budget;
 use crate::limits::fair::Counts;
 use crate::mirror::MirrorRuntime;
 use crate::operations::stop_reservation::StopReservation;
 use crate::partition::DecompressionBudget;
+use crate::queue_readers::Readers;
 use crate::queues::QueueRuntime;
 use crate::schemas::ParsedSchemas;
 use crate::security::Security;
@@ -87,6 +88,8 @@ pub struct Core {
     pub(crate) gates: Opaque<Gates>,
     /// The tasks that look for misplaced keys.
     pub(crate) placement_checks: Opaque<PlacementChecks>,
+    /// The connections that read the topics of queues.
+    pub(crate) queue_readers: Opaque<Readers>,
     /// The schemas that were parsed recently.
     pub(crate) schemas: Opaque<Arc<ParsedSchemas>>,
     /// The samples for the console.
@@ -161,6 +164,7 @@ impl Core {
             index: Opaque::default(),
             gates: Opaque::default(),
             placement_checks: Opaque::default(),
+            queue_readers: Opaque::default(),
             schemas: Opaque::default(),
             activity: Opaque::default(),
             clients: Opaque::default(),

@@ -105,6 +105,7 @@ mod identity;
 mod index;
 #[cfg(test)]
 mod inventory_page;
+mod key_placement;
 mod keys;
 pub mod limits;
 mod maps;
@@ -118,6 +119,7 @@ mod partition;
 mod peer;
 mod preview;
 mod produce;
+mod queue_readers;
 pub mod queues;
 mod replicas;
 mod request;

@@ -137,7 +137,7 @@ def test_offsets_stay_within_the_copy_and_cross_the_gap(primary, site, group):
     metric = lambda name: site.metric(f"tidelog_mirror_{name}")
     wait_until(lambda: (metric("lag_records"), metric("waiting_partitions")) == (2, 1), "metrics")
     wait_until(lambda: metric("lag_seconds") > 0 and metric("offsets_age_seconds") > 0, "the ages")
-    assert mirror.run("failover", topic)["topics"][0]["lag_records"] == 2
+    assert mirror.run("failover", topic, "--rewind-groups=false")["topics"][0]["lag_records"] == 2
     assert site.rdkafka.committed(group, topic) == {0: GAP + 12}
 
     back = primary.add_source(site.source_file())

@@ -23,7 +23,10 @@ pub(super) fn write(stage: &Stage, name: &str) {
     out(stage, &format!("queue create {name}-jobs --partitions 1 --no-dead-letter-queue"), "");
     out(stage, &format!("queue config {name}-jobs --set lease=7m"), "");
     out(stage, &format!("queue send {name}-jobs job"), "");
-    assert_eq!(out(stage, &format!("consume {name}-jobs -g {name} --from start -n 1"), ""), "job\n");
+    assert_eq!(
+        out(stage, &format!("consume {name}-jobs -g {name} --from start -n 1"), ""),
+        "job\n"
+    );
 }
 
 pub(super) fn check(stage: &Stage) {

@@ -207,6 +207,8 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     assert!(documented.remove("tidelog_partition_open_transaction_seconds"));
     // This one has a sample only after a route was suspended. `tests/compat/routes` checks it.
     assert!(documented.remove("tidelog_queue_missed_messages"));
+    // This one has a sample only during a wait. The end-to-end tests of torn tails check it.
+    assert!(documented.remove("tidelog_replica_waiting"));
     // These have a sample for each queue. The end-to-end tests check them.
     documented.retain(|name| {
         !(name.starts_with("tidelog_queue_")

@@ -32,6 +32,8 @@ const LAYERS: &[&[&str]] = &[
     // The caller.
     &["session", "security"],
     // The features.
+    &["key_placement"],
+    &["queue_readers"],
     &["coordinator"],
     &["schemas"],
     &["transactions"],

@@ -131,7 +131,7 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(transactions));
     tasks.spawn(never_fails(queues::leader::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(queues::delete_orphans(Arc::clone(&core), Arc::clone(&cluster))));
-    let readers = queues::readers::share_read_topics(Arc::clone(&core), Arc::clone(&cluster));
+    let readers = crate::queue_readers::share_read_topics(Arc::clone(&core), Arc::clone(&cluster));
     tasks.spawn(never_fails(readers));
     tasks.spawn(never_fails(crate::index::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::activity::record(Arc::clone(&core), Arc::clone(&cluster))));

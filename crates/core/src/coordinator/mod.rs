@@ -65,7 +65,7 @@ impl LocalCoordinator {
                     .report(Limit::Groups, Some(&format!("group {id}: {}", rejection.message)));
             }
         })?;
-        crate::queues::readers::note_group(self, id).await;
+        crate::queue_readers::note_group(&self.cluster, &self.coordinator, id).await;
         Ok(outcome)
     }
 }

@@ -55,7 +55,7 @@ pub(crate) async fn fetch(
         // Another broker may have served the call, and does not have the client's connection.
         let machine = session.core.cluster()?.machine();
         if let Some(topic) = machine.topic_by_name(&request.topic) {
-            crate::queues::readers::note_read(session, &machine, topic.id);
+            crate::queue_readers::note_read(session, &machine, topic.id);
         }
         session
             .charge(QuotaKey::FetchRate, fetched.0.records.iter().map(Message::encoded_len).sum());

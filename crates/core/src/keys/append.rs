@@ -12,12 +12,12 @@ use tokio::time::Instant;
 
 use super::batch::Append;
 use super::decision::{batch_bytes, end_condition, keys};
-use super::placement::first_unstored;
 use super::quoted;
 use super::route::Call;
 use crate::auth::Operation;
 use crate::cluster::route::Repeat;
 use crate::gate;
+use crate::key_placement::first_unstored;
 use crate::partition::{Need, serving};
 use crate::request::at_most;
 use crate::schemas::validation;

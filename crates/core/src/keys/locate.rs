@@ -7,8 +7,8 @@ use tidelog_proto::v1::KeyRecord;
 use tidelog_state::metadata::Topic;
 use tidelog_types::partitioner::KeyHash;
 
-use super::placement::copy_advice;
 use super::quoted;
+use crate::key_placement::copy_advice;
 use crate::{Error, invalid};
 
 /// Whether a read must look for a key in all partitions of `topic`.

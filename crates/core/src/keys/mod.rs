@@ -17,7 +17,7 @@
 //! and loads the records (`view`). `freshness` handles tokens, and `watch` combines a scan with
 //! ordinary fetches.
 //!
-//! Without versions, producers choose the partitions. `placement` makes them agree, and `locate` guards
+//! Without versions, producers choose the partitions. `key_placement` makes them agree, and `locate` guards
 //! the reads of a topic in which they may not have.
 //!
 //! # Invariants
@@ -32,7 +32,6 @@ mod batch;
 mod decision;
 mod freshness;
 mod locate;
-mod placement;
 mod read;
 mod route;
 mod scan;
@@ -41,10 +40,6 @@ mod watch;
 
 pub(crate) use self::append::append;
 pub(crate) use self::freshness::wait_for_group;
-pub(crate) use self::placement::{
-    PlacementChecks, adopt_hash_for_index, enforce_key_hash, review_stored_topics, survey_keys,
-    validate_tombstones,
-};
 pub(crate) use self::read::{get, history};
 pub(crate) use self::scan::scan;
 

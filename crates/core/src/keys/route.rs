@@ -7,11 +7,11 @@ use tidelog_state::metadata::{KeyConfig, Machine, Topic};
 use tidelog_types::{ErrorCode, FeatureLevel, PartitionId, RaftGroupId, TopicId};
 use tokio::time::Instant;
 
-use super::placement::confirm_in_background;
 use crate::auth::{Operation, Resource};
 use crate::cluster::forward::Rpc;
 use crate::cluster::route::{Policy, Repeat, is_temporary};
 use crate::cluster::{Cluster, rejected, unknown_topic};
+use crate::key_placement::confirm_in_background;
 use crate::partition::partition_of;
 use crate::request::admin_deadline;
 use crate::{Error, Session, invalid};

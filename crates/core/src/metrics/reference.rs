@@ -65,6 +65,8 @@ fn names_follow_the_conventions_of_prometheus() {
             "kind",
             "method",
             "action",
+            "raft_group",
+            "awaited_broker",
         ];
         assert!(labels.iter().all(|label| known.contains(label)), "{name}: {labels:?}");
     }

@@ -69,7 +69,7 @@ impl Session {
         machine: &Machine,
         deadline: Instant,
     ) -> Result<Vec<String>, Error> {
-        let topics = crate::keys::review_stored_topics(self, deadline).await?.into_iter();
+        let topics = crate::key_placement::review_stored_topics(self, deadline).await?.into_iter();
         let topics = topics.map(|(name, reason)| format!("topic {name}: {reason}"));
         let queues = machine.queues_with_earlier_defaults().into_iter();
         let queues = queues.map(|(name, reason)| format!("queue {name}: {reason}"));

@@ -7,7 +7,7 @@ use tidelog_proto::v1::{SurveyKeysRequest, SurveyKeysResponse};
 use tonic::{Request, Response, Status};
 
 use crate::Core;
-use crate::keys::survey_keys;
+use crate::key_placement::survey_keys;
 
 /// The service on the internal listener.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::InTransaction;
 use crate::cluster::Cluster;
-use crate::keys::validate_tombstones;
+use crate::key_placement::validate_tombstones;
 use crate::partition::{AppendError, QueuedBatch, Reserved, Writer};
 use crate::schemas::validation;
 use crate::transactions::coordinator::Enlistment;

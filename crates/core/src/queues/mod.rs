@@ -18,7 +18,7 @@
 //! - An accepted record is waiting, leased, acked, dead-lettered, or counted as dropped.
 //! - A route moves a record only while its user has the `rights` to. A publish that a suspended route
 //!   would have taken fails, and such a dead letter waits.
-//! - A topic that has other `readers` outlives its queue.
+//! - A topic that has other readers (`queue_readers`) outlives its queue.
 //! - Every operation between brokers is safe to retry.
 
 pub(crate) mod calls;
@@ -29,7 +29,6 @@ mod missed;
 mod names;
 mod owners;
 pub(crate) mod reach;
-pub(crate) mod readers;
 mod redrive_sources;
 pub(crate) mod relay;
 pub(crate) mod rights;
@@ -82,7 +81,6 @@ pub(crate) struct QueueRuntime {
     /// Published messages that no queue was bound to receive.
     pub(crate) unroutable: Counter,
     pub(crate) missed: missed::Missed,
-    readers: readers::Readers,
 }
 
 impl QueueRuntime {

@@ -17,7 +17,7 @@ use tracing::info;
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unexpected, unknown_topic};
-use crate::keys::adopt_hash_for_index;
+use crate::key_placement::adopt_hash_for_index;
 use crate::preview::States;
 use crate::preview::topics::compare;
 use crate::security::audit::changes::Change;

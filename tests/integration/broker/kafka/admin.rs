@@ -388,7 +388,8 @@ async fn alter_configs_resets_only_the_omitted_configs_that_guard_nothing() {
             [code::NONE],
             "{name}"
         );
-        let set = vec![format!("{name}={value}")];
+        let implied = (name == "key.index").then(|| "key.hash=murmur2".to_owned());
+        let set = Vec::from_iter(implied.into_iter().chain([format!("{name}={value}")]));
         assert_eq!(kafka.overrides(name).await, set);
 
         let resources = vec![alter_configs::AlterConfigsResource {
@@ -412,12 +413,14 @@ async fn alter_configs_keeps_what_queues_and_keys_rely_on() {
         ("key.index", ("cleanup.policy", "compact")),
     ] {
         assert_eq!(kafka.create(vec![topic(name, &[(name, "true"), config])]).await, [code::NONE]);
+        let before = kafka.overrides(name).await;
+        assert!(before.contains(&format!("{}={}", config.0, config.1)), "{before:?}");
         let resources = vec![alter_configs::AlterConfigsResource {
             resource_type: TOPIC,
             resource_name: name.to_owned(),
             configs: Vec::new(),
         }];
         kafka.call(1, messages::AlterConfigsRequest { resources, validate_only: false }).await;
-        assert_eq!(kafka.overrides(name).await.len(), 2, "{name}");
+        assert_eq!(kafka.overrides(name).await, before, "{name}");
     }
 }

@@ -26,7 +26,7 @@ use crate::cluster::hosted::Replica;
 
 use crate::partition::{Batches, LogReader, Need, Serving, epoch_end, is_visible};
 use crate::partition::{complete_from, fresh_view, read_error, resolve, serving};
-use crate::queues::readers::note_read;
+use crate::queue_readers::note_read;
 use crate::request::{PartitionRef, invalid};
 use crate::security::call_limits::Class;
 use crate::security::quotas::RECHECK_INTERVAL;

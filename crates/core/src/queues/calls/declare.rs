@@ -166,7 +166,7 @@ impl Queues {
             self.adopt_topic(&machine, new, &mut queue)?;
         }
         if new_topic.is_none() && new.settings.ordered && !new.is_restored {
-            crate::keys::enforce_key_hash(&self.session, topic).await?;
+            crate::key_placement::enforce_key_hash(&self.session, topic).await?;
         }
         let audit = Change::new("CreateQueue", "Queue", &new.name, format!("topic={}", new.topic));
         let is_adopted = new_topic.is_none();
