@@ -13,6 +13,18 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 SERVER_AUTH, CLIENT_AUTH = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 
+CA_USAGE = x509.KeyUsage(
+    digital_signature=True,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=True,
+    crl_sign=True,
+    encipher_only=False,
+    decipher_only=False,
+)
+
 
 @dataclass(frozen=True)
 class Identity:
@@ -86,9 +98,17 @@ class Certificates:
             not_valid_before=now - timedelta(days=2),
             not_valid_after=now + timedelta(days=days_left),
         )
+        signer = issuer.private_key if issuer else key
+        # Python's default context rejects a chain without key identifiers, or a CA without a key usage.
+        extensions += (
+            x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()),
+        )
+        if any(isinstance(extension, x509.BasicConstraints) for extension in extensions):
+            extensions += (CA_USAGE,)
         for extension in extensions:
             builder = builder.add_extension(extension, isinstance(extension, x509.BasicConstraints))
-        certificate = builder.sign(issuer.private_key if issuer else key, SHA256())
+        certificate = builder.sign(signer, SHA256())
 
         chain = certificate.public_bytes(Encoding.PEM)
         if issuer and issuer.certificate.issuer != issuer.certificate.subject:
