@@ -113,6 +113,19 @@ def test_only_an_administrator_imports_a_new_id(east, west):
     assert west.field(schema_id) is None
 
 
+def test_a_failed_export_with_dead_letters_can_be_repeated(east, tmp_path):
+    east.run("queue create jobs --partitions 1", "queue send jobs poison")
+    east.reject("jobs")
+    wait_until(lambda: east.consume("jobs.dlq"), "the dead letter")
+    producer = east.transact("jobs", "open")
+    line = f"topic export jobs --to {tmp_path}/backups/"
+    assert "raise --wait" in east.error(f"{line} --wait 1s")
+    assert not list(tmp_path.glob("backups/*"))
+    producer.commit_transaction(TIMEOUT_S)
+    east.run(line)
+    assert len(list(tmp_path.glob("backups/*"))) == 2
+
+
 def test_dead_letters_get_a_file_or_need_consent(east, west, tmp_path):
     east.run("queue create jobs", "queue send jobs poison")
     export(east, "jobs")

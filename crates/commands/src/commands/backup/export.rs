@@ -1,6 +1,7 @@
 //! `tidelog topic export`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,7 +16,7 @@ use super::dead_letters::{self, DeadLetterQueue};
 use super::format::{Commit, End, Head, PartitionEnd};
 use super::progress::Progress;
 use super::schemas::SchemaIds;
-use super::target::{Draft, files, is_directory, is_stdio, write_error};
+use super::target::{Draft, failed, files, is_directory, is_stdio, write_error};
 use super::writer::Writer;
 use super::{format_version, groups, queues, stored};
 use crate::commands::consume::consumed;
@@ -61,13 +62,21 @@ pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode
     let mut interrupt = Interrupt::listen()?;
     let mut outcomes = Outcomes::default();
     let mut all = Vec::new();
-    for ((topic, snapshot), file) in snapshots.into_iter().zip(files) {
-        let export = Export { client: &client, args, topic: &topic, file: &file };
+    let has_dead_letters = snapshots.len() > topics.len();
+    for ((topic, snapshot), file) in snapshots.into_iter().zip(&files) {
+        let export = Export { client: &client, args, topic: &topic, file };
         let exported = async { export.run(&snapshot?, &mut interrupt).await }.await;
         let named = |failure: Failure| failure.at(|why| format!("export of {topic}: {why}"));
         all.extend(outcomes.record(exported.map_err(named)));
         if interrupt.is_requested() {
             break;
+        }
+    }
+    // A queue and its dead letters are one backup. A part of it would also keep a retry from starting.
+    if has_dead_letters && all.len() < files.len() {
+        all.clear();
+        for file in files.iter().filter(|file| file.exists()) {
+            fs::remove_file(file).map_err(|error| failed("remove", file, &error))?;
         }
     }
     // With `--to -`, stdout holds the backup and nothing else.

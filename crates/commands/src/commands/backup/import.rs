@@ -166,7 +166,7 @@ impl Import<'_> {
                     && error.code() == Some(ErrorCode::ResourceNotFound)
                 {
                     let text = format!(
-                        "queue {} lacks its dead-letter queue {name}: import that topic's backup, or create the queue if the export found it empty",
+                        "queue {} lacks its dead-letter queue {name}: import that topic's backup, or if the export found it empty, run `tidelog queue create {name} --no-dead-letter-queue`",
                         saved.name
                     );
                     warn(self.globals.color(), &text);
