@@ -34,7 +34,7 @@ def refuse_the_existing_records(tenant, _rng, role):
 def compact_records_without_keys(tenant, _rng, role):
     tenant.call("ProduceRecords", topic=tenant.name(role), partition=0, records=[{"value": b"v"}])
     configs = {"cleanup.policy": "compact", "min.compaction.lag.ms": str(queues.HOUR_MS)}
-    topics.set_configs(tenant, role, configs | {"queue.protection": None})
+    topics.set_configs(tenant, role, configs | {"queue.protection": "false"})
 
 
 def trim_after_the_upload(tenant, rng, role):
