@@ -133,7 +133,11 @@ impl Machine {
         });
         let is_indexed = after.key_config().is_some_and(|keys| !keys.is_versioned);
         let problem = match dependent {
-            Some(queue) => format!("queue {} needs each key to stay in its partition", queue.name),
+            Some(queue) => format!(
+                "queue {} needs each key to stay in its partition: give the producers the current \
+                 hash, or set key.hash on an empty topic before you create the queue",
+                queue.name
+            ),
             None if is_indexed && new.is_none() => {
                 "reads by key rely on it, so keep it or also set key.index=false".to_owned()
             }
