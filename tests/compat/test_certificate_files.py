@@ -131,9 +131,15 @@ def test_the_log_names_a_clients_version_1_certificate(files: Files) -> None:
     with broker.start() as process:
         ca = files.folder / "CA.pem"
         process.wait_until(lambda: broker.whoami("--tls-ca", ca).returncode == 0, "the broker")
-        files.shell(f"openssl s_client -connect {broker.address} -cert v1.pem -key leaf.key || :")
+        connect = f"openssl s_client -connect {broker.address} -cert v1.pem -key leaf.key || :"
         cause = "the client's certificate has X.509 version 1"
-        process.wait_until(lambda: cause in process.stderr(), cause)
+
+        def is_logged() -> bool:
+            # The broker logs one rejection per second, which can be that of an earlier attempt.
+            files.shell(connect)
+            return cause in process.stderr()
+
+        process.wait_until(is_logged, cause)
 
 
 def test_a_self_signed_certificate_works_with_the_options_that_are_advised(files: Files) -> None:
