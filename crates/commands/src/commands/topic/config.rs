@@ -9,10 +9,10 @@ use tidelog_types::TopicName;
 
 use super::args::ConfigArgs;
 use super::config_value::warn_if_ignored;
-use super::load::describe;
+use super::load::{describe, views};
 use super::selector::{resolve, single, summarize};
 use super::view::{ConfigView, config_table};
-use crate::connection::{Risks, connect};
+use crate::connection::{Risks, connect, describe_latest};
 use crate::terminal::{Column, Failure, Globals, Outcomes, Page, confirm};
 
 const COLUMNS: &[Column] =
@@ -33,10 +33,13 @@ pub(super) async fn run(globals: &Globals, args: &ConfigArgs) -> Result<ExitCode
     let topics = resolve(&client, &args.topics, false).await?;
     let keys = Vec::from_iter(args.changes.to_vec().into_iter().map(|(key, _)| key));
     let mut outcomes = Outcomes::default();
-    if !keys.is_empty() {
+    let mut described = if keys.is_empty() {
+        describe(&client, &topics).await?
+    } else {
         change(globals, &client, args, &topics, &mut outcomes).await?;
-    }
-    let mut described = describe(&client, &topics).await?;
+        // The broker that responds may not have applied the change yet.
+        views(describe_latest(&client, &topics).await?)
+    };
     if single(&args.topics).is_some() {
         let configs = described.remove(0).1?.configs;
         globals

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_client::admin::{
     Admin, BrokerDescription, ConfigEntry, ConfigSource, ListedOffset, OffsetAt,
-    PartitionDescription, TopicDescription,
+    PartitionDescription, PerItem, TopicDescription,
 };
 use tidelog_client::{BrokerId, Client};
 use tidelog_types::{Gaps, PartitionId, TopicName, TopicPartition};
@@ -38,10 +38,14 @@ pub(crate) async fn describe(client: &Client, names: &[TopicName]) -> Result<Des
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let described = admin.describe_topics(names).await?.into_iter();
+    Ok(views(admin.describe_topics(names).await?))
+}
+
+/// Converts the cluster's descriptions into what the commands show.
+pub(super) fn views(described: PerItem<TopicName, TopicDescription>) -> Described {
     let view =
         |topic: Result<TopicDescription, _>| topic.map(TopicView::from).map_err(Failure::from);
-    Ok(described.map(|(name, topic)| (name, view(topic))).collect())
+    described.into_iter().map(|(name, topic)| (name, view(topic))).collect()
 }
 
 /// Describes all topics, without their offsets. Skips a topic that is deleted meanwhile.
