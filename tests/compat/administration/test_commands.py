@@ -16,7 +16,7 @@ ROLLING_RESTART = "../../deploy/rolling-restart"
 
 
 def settings(cli, queue, *changes):
-    listed = cli.query("queue", "config", queue, *(f"--set={change}" for change in changes))
+    listed = cli.query("queue", "config", queue, "-y", *(f"--set={change}" for change in changes))
     return {setting["name"]: setting["value"] for setting in listed}
 
 

@@ -47,8 +47,10 @@ class Tiered(Site):
             self.cli.run("remote", "flush", topic)
         self.wait_for_eviction(topic, 250)
         # That status is the leader's. A follower evicts later, and may become the leader.
-        has_start = lambda broker: self.file_sizes(topic, broker, FIRST_SEGMENT)
-        wait_until(lambda: not any(map(has_start, self.ids)), "eviction on all brokers")
+        # It would also repair the objects whose records it still has.
+        folders = [self._replica_dir(topic, broker) for broker in self.ids]
+        has_copy = lambda: run(["grep", "-rlF", "value-199 ", *folders], check=False).stdout
+        wait_until(lambda: not has_copy(), "eviction on all brokers")
         return topic
 
     def status(self, topic):
@@ -89,7 +91,7 @@ class Tiered(Site):
         return json.loads(done.stdout)["item"] if done.returncode == 0 else None
 
     def file_sizes(self, topic, broker, suffix):
-        folder = self._data_dir(broker) / f"{self.topic_id(topic)}-0"
+        folder = self._replica_dir(topic, broker)
         found = run(["find", folder, "-name", f"*{suffix}", "-printf", "%s\n"], check=False)
         return list(map(int, found.stdout.split()))
 
@@ -98,6 +100,9 @@ class Tiered(Site):
             self.brokers[broker].kill()
             self.start(broker)
         self.wait_until_healthy()
+
+    def _replica_dir(self, topic, broker):
+        return self._data_dir(broker) / f"{self.topic_id(topic)}-0"
 
     def _settings(self, broker):
         return f"""{super()._settings(broker)}{self.store.settings()}\

@@ -142,4 +142,4 @@ def test_known_damage_outlasts_restarts_and_leaders_until_the_object_is_back(new
 
         file.write_bytes(intact)
         assert site.check(topic)["problems"] == []
-        assert file.name not in site.warnings()
+        wait_until(lambda: file.name not in site.warnings(), "the end of the alarm")
