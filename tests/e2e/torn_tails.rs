@@ -145,6 +145,7 @@ async fn an_operator_ends_the_wait_with_consent() {
     assert!(ended.stdout.contains("stopped waiting"), "{ended:#?}");
     run_with(&["produce", TOPIC, "-p", "0", "-b", &bootstrap], b"last\n").succeeded();
     assert!(run(&stop).succeeded().stdout.contains("no Raft group waits"));
+    run(&["cluster", "stop-waiting", "9", "-b", &bootstrap]).refused(1, &["not in the cluster"]);
 
     stage.start_all().await;
     run(&["cluster", "health", "--exit-when-healthy", "-b", &bootstrap]).succeeded();

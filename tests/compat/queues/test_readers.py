@@ -52,7 +52,7 @@ def test_a_kafka_reader_gets_the_default_retention(operator, rdkafka, name, read
     else:
         rdkafka.consume(name, 1)
     wait_until(lambda: retention(rdkafka, name) == DEFAULT, "the default retention")
-    operator.run("queue", "delete", name, "-y")
+    assert f"kept topic {name}" in operator.run("queue", "delete", name, "-y")
     assert operator.run("consume", name, "--from", "start", "--until", "end") == "job\n"
 
 
@@ -60,5 +60,5 @@ def test_a_topic_that_was_only_printed_goes_with_its_queue(operator, name):
     operator.run("queue", "create", name)
     operator.run("queue", "send", name, "job")
     assert operator.log_start(name) == 0
-    operator.run("queue", "delete", name, "-y")
+    assert f"and topic {name}" in operator.run("queue", "delete", name, "-y")
     assert operator.attempt("topic", "describe", name).returncode != 0

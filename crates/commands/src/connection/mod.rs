@@ -16,7 +16,7 @@ use tidelog_client::{Client, ClientBuilder, Error};
 pub(crate) use risks::Risks;
 pub(crate) use topics::{
     broker_addresses, describe_current, describe_latest, limits, partition_count, replicas,
-    select_partitions, unknown_partition,
+    require_broker, select_partitions, unknown_partition,
 };
 pub(crate) use unconfirmed::warn_unconfirmed;
 

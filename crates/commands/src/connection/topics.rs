@@ -78,6 +78,15 @@ pub(crate) async fn broker_addresses(admin: &Admin) -> Result<BTreeMap<BrokerId,
     Ok(brokers.into_iter().map(|broker| (broker.id, broker.address)).collect())
 }
 
+/// Fails unless the responding broker knows `broker` as a member of the cluster.
+pub(crate) async fn require_broker(admin: &Admin, broker: BrokerId) -> Result<(), Failure> {
+    if broker_addresses(admin).await?.contains_key(&broker) {
+        return Ok(());
+    }
+    Err(Failure::new(format!("broker {broker} is not in the cluster"))
+        .next_step("list the brokers: tidelog cluster brokers"))
+}
+
 /// Returns the brokers that host a partition, sorted by ID.
 pub(crate) async fn replicas(
     admin: &Admin,

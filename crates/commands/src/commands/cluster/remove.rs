@@ -7,7 +7,7 @@ use serde::Serialize;
 use tidelog_client::admin::BrokerDescription;
 use tidelog_types::BrokerId;
 
-use crate::connection::connect;
+use crate::connection::{connect, require_broker};
 use crate::terminal::{Failure, Globals, Page, confirm};
 
 /// Arguments of `cluster remove`.
@@ -28,9 +28,8 @@ pub(super) async fn run(globals: &Globals, args: &RemoveArgs) -> Result<ExitCode
     let id = args.broker;
     let (admin, broker) = (client.admin(), BrokerId(id));
     // With --yes, the controller decides, because the responding broker's metadata may be stale.
-    if !globals.yes && admin.cluster().await?.brokers.iter().all(|known| known.id != broker) {
-        return Err(Failure::new(format!("broker {id} is not in the cluster"))
-            .next_step("list the brokers: tidelog cluster brokers"));
+    if !globals.yes {
+        require_broker(&admin, broker).await?;
     }
     let effect = "its data directory can never rejoin the cluster";
     confirm(globals, &format!("this permanently removes broker {id}, and {effect}"))?;

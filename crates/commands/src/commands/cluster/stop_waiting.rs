@@ -8,7 +8,7 @@ use serde::Serialize;
 use tidelog_types::{BrokerId, plural};
 
 use super::health::abbreviate;
-use crate::connection::connect;
+use crate::connection::{connect, require_broker};
 use crate::terminal::{Failure, Globals, Page, confirm};
 
 /// Arguments of `cluster stop-waiting`.
@@ -35,6 +35,8 @@ pub(super) async fn run(globals: &Globals, args: &StopWaitingArgs) -> Result<Exi
         let effect = "which loses any acked records that only it has";
         confirm(globals, &format!("this resumes {names} without broker {broker}, {effect}"))?;
         ended.raft_groups = admin.stop_waiting(broker).await?;
+    } else {
+        require_broker(&admin, broker).await?;
     }
     let sentence = match ended.raft_groups {
         0 => format!("no Raft group waits for broker {broker}"),

@@ -9,6 +9,7 @@ use tidelog_types::PartitionId;
 
 use super::Target;
 use crate::commands::group::seek::position;
+use crate::connection::describe_current;
 use crate::terminal::{Failure, Globals, Page, confirm, plural};
 
 /// Arguments of `queue seek`.
@@ -83,7 +84,16 @@ pub(super) async fn delete(
     }
     confirm(globals, &consequence)?;
     queue.delete().await?;
-    report(globals, "queue.delete", &queue, None, format!("deleted queue {name}"))
+    let topic = &summary.topic;
+    let fate = match describe_current(client, topic).await.map_err(Failure::from) {
+        Ok(_) => format!(", and kept topic {topic}"),
+        Err(err) if summary.owns_topic && err.is_unknown_topic() => {
+            format!(" and topic {topic}")
+        }
+        // The queue is deleted, so the command has succeeded.
+        Err(_) => String::new(),
+    };
+    report(globals, "queue.delete", &queue, None, format!("deleted queue {name}{fate}"))
 }
 
 /// Prints the result of a command that changed a queue.
