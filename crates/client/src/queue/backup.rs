@@ -99,6 +99,7 @@ impl Queue {
             queue: self.wire_name(),
             partition: partition.0,
             with_routes: true,
+            with_source_defaults: true,
         };
         let v1::ExportQueueResponse { definition, hidden_exchanges, checkpoint } =
             call!(self.calls, QueueBackupServiceClient::export_queue, request, READ_TIME).await?;

@@ -10938,6 +10938,10 @@ pub struct ExportQueueRequest {
     /// Include the users of bindings, and where dead letters lead. Earlier releases refuse those fields.
     #[prost(bool, tag = "3")]
     pub with_routes: bool,
+    /// Include which retention limits of the topic are cluster defaults, and so spare unfinished records.
+    /// A cluster below feature level 27 refuses that field.
+    #[prost(bool, tag = "4")]
+    pub with_source_defaults: bool,
 }
 /// ExportQueueResponse holds what ImportQueue needs.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -132,7 +132,7 @@ impl Progress {
                 let request = ExportQueueRequest {
                     queue: Some(name_to_proto(name)),
                     partition,
-                    with_routes: false,
+                    ..ExportQueueRequest::default()
                 };
                 let local = scope
                     .check(backup::export(&session, request).boxed().await)

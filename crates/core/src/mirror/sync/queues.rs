@@ -128,11 +128,13 @@ async fn read_queue(link: &Link, queue: &ExportedQueue) -> Result<Option<SourceQ
     let mut checkpoints = BTreeMap::new();
     let mut json = String::new();
     for partition in 0..topic.partitions.len() as u32 {
-        let exported = link
-            .source
-            .native()?
-            .call(&ExportQueueRequest { queue: queue.queue.clone(), partition, with_routes: true })
-            .await?;
+        let request = ExportQueueRequest {
+            queue: queue.queue.clone(),
+            partition,
+            with_routes: true,
+            with_source_defaults: machine.feature_level() >= FeatureLevel::SAFE_DEFAULTS,
+        };
+        let exported = link.source.native()?.call(&request).await?;
         if exported.hidden_exchanges > 0 {
             return Err(failed("the source does not let the mirror describe all its exchanges"));
         }
@@ -141,9 +143,6 @@ async fn read_queue(link: &Link, queue: &ExportedQueue) -> Result<Option<SourceQ
     }
     let mut definition = Definition::parse(name_of(queue.queue.clone()), topic.id, &json)?;
     definition.queue.is_guest = queue.is_guest;
-    if machine.feature_level() < FeatureLevel::SAFE_DEFAULTS {
-        definition.queue.source_defaults.clear();
-    }
     if machine.feature_level() < FeatureLevel::ROUTES {
         definition.queue.awaited_queues.clear();
     }

@@ -46,7 +46,9 @@ pub(crate) async fn export(
         session.may_describe(Resource::Topic(&resource))
     });
     let mut saved = SavedQueue::of(queue, exchanges);
-    saved.source_defaults = machine.defaults_to_export(queue);
+    if request.with_source_defaults {
+        saved.source_defaults = machine.defaults_to_export(queue);
+    }
     if !may_see_user(session, handle.topic()) {
         saved.forget_users();
     }
