@@ -31,7 +31,8 @@ def test_an_old_bucket_restores_whole_and_is_continued(new_site, directory, tmp_
         with new_site(directory, size=1) as drill:
             wait_until(lambda: (it := drill.preview()) and "groups: 1" in it["summary"], "offsets")
             lost = drill.preview()["cluster_id"]
-            assert restore(drill) == numbered(500)
+            # The commit may be newer than the backup's complete time.
+            assert restore(drill, "--rewind-groups=false") == numbered(500)
         old.binary = drill.binary
         old.cli.command[0] = drill.binary
         for broker in old.ids:
