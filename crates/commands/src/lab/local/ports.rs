@@ -1,10 +1,11 @@
 //! Finds free ports on the loopback address for the brokers of a local cluster.
 
 use std::io;
-use std::net::{Ipv4Addr, TcpListener, ToSocketAddrs};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::SystemTime;
+use std::net::{Ipv4Addr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::ops::Range;
+use std::sync::{LazyLock, Mutex};
+
+use tidelog_types::sync::MutexExt;
 
 use super::Error;
 
@@ -15,40 +16,60 @@ use super::Error;
 const FROM: u16 = 10_000;
 const TO: u16 = 32_000;
 
-/// Returns `count` ports that are currently free on 127.0.0.1. A process never gets the same port
-/// twice.
-///
-/// Another process could still take a port before it is used. To make that unlikely, the search
-/// starts at a position derived from the process id and the time.
+/// How many consecutive ports a process reserves at a time.
+const BLOCK: u16 = 50;
+
+/// Returns `count` ports that are currently free on 127.0.0.1. Neither this process nor another
+/// that calls this function gets them again while this process runs.
 ///
 /// # Errors
 /// Fails if too few ports are free.
 pub fn free_ports(count: usize) -> Result<Vec<u16>, Error> {
-    static CURSOR: OnceLock<AtomicU32> = OnceLock::new();
-    let cursor = CURSOR.get_or_init(|| AtomicU32::new(starting_point()));
-    let span = u32::from(TO - FROM);
-    let candidates = (0..span).map(|_| {
-        let at = cursor.fetch_add(1, Ordering::Relaxed) % span;
-        FROM + at as u16
-    });
+    static RESERVED: LazyLock<Mutex<Reserved>> = LazyLock::new(Mutex::default);
     let is_free = |port: &u16| listen_once((Ipv4Addr::LOCALHOST, *port)).is_ok();
-    let free: Vec<u16> = candidates.filter(is_free).take(count).collect();
+    let free: Vec<u16> = RESERVED.locked().by_ref().filter(is_free).take(count).collect();
     if free.len() < count {
         return Err(Error::NoPorts { wanted: count, from: FROM, to: TO });
     }
     Ok(free)
 }
 
+/// Yields ports from the blocks that it reserves. A TCP port is unbound until its broker starts, so
+/// the reservation of a block is a UDP socket on its first port.
+#[derive(Default)]
+struct Reserved {
+    sockets: Vec<UdpSocket>,
+    unused: Range<u16>,
+}
+
+impl Reserved {
+    fn reserve_block(&mut self) -> Option<()> {
+        let blocks = (FROM..TO).step_by(BLOCK.into());
+        let count = blocks.len();
+        let reserve = |first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?));
+        // A random start avoids the ports of a cluster that has just stopped, and may start again.
+        let (first, socket) =
+            blocks.cycle().skip(rand::random_range(0..count)).take(count).find_map(reserve)?;
+        self.sockets.push(socket);
+        self.unused = first..first + BLOCK;
+        Some(())
+    }
+}
+
+impl Iterator for Reserved {
+    type Item = u16;
+
+    fn next(&mut self) -> Option<u16> {
+        if self.unused.is_empty() {
+            self.reserve_block()?;
+        }
+        self.unused.next()
+    }
+}
+
 /// Briefly binds an address to check that it is free.
 pub(super) fn listen_once(address: impl ToSocketAddrs) -> io::Result<()> {
     TcpListener::bind(address).map(drop)
-}
-
-fn starting_point() -> u32 {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // Scramble the process id and the time, so that processes that start at the same moment search
-    // different parts of the port range.
-    std::process::id().wrapping_mul(7_919) ^ now.subsec_nanos().wrapping_mul(31)
 }
 
 #[cfg(test)]
@@ -63,6 +84,16 @@ mod tests {
         ports.sort_unstable();
         ports.dedup();
         assert_eq!(ports.len(), 60);
+    }
+
+    #[test]
+    fn separate_reservations_share_no_port() {
+        let mut reservations: [Reserved; 40] = std::array::from_fn(|_| Reserved::default());
+        let mut ports =
+            Vec::from_iter(reservations.iter_mut().flat_map(|reserved| reserved.take(60)));
+        ports.sort_unstable();
+        ports.dedup();
+        assert_eq!(ports.len(), 40 * 60);
     }
 
     #[test]
