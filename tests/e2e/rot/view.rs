@@ -58,7 +58,7 @@ fn names() -> impl Iterator<Item = String> {
     (0..TOPICS).map(|n| format!("topic-{n}"))
 }
 
-/// The topics as the corrupted broker describes them, without leaders and liveness.
+/// The topics as the corrupted broker describes them, without leaders, liveness and lag.
 async fn described(stage: &Stage) -> Vec<v1::TopicDescription> {
     let address = stage.cluster.broker(ROTTING).ports().client_address();
     let channel = Channel::from_shared(format!("http://{address}")).unwrap().connect_lazy();
@@ -76,6 +76,7 @@ async fn described(stage: &Stage) -> Vec<v1::TopicDescription> {
     let lasting = |mut topic: v1::TopicDescription| {
         for partition in &mut topic.partitions {
             (partition.leader, partition.alive_replicas) = (None, Vec::new());
+            partition.out_of_sync_replicas.clear();
         }
         topic
     };
