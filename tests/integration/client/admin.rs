@@ -91,6 +91,19 @@ async fn offsets_are_looked_up_at_each_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_retry_refreshes_a_topic_once_for_all_its_partitions() {
+    let cluster = Cluster::start(3);
+    cluster.world.create("t", 100);
+    let admin = admin(&cluster).await;
+    admin.wait_for_leaders(&topic("t"), Duration::ZERO).await.unwrap();
+    cluster.world.change(|state| (state.lookups_rejected, state.topics_described) = (100, 0));
+    let listed =
+        admin.list_offsets((0..100).map(|at| (partition("t", at), OffsetAt::Latest))).await;
+    assert!(listed.iter().all(|(_, listed)| listed.is_ok()), "{listed:?}");
+    assert_eq!(cluster.world.state().topics_described, 3, "one refresh asks each broker");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leaders_are_transferred_and_rafts_described_by_the_leader() {
     let cluster = Cluster::start(3);
     cluster.world.create("t", 2);

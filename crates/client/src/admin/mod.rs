@@ -185,9 +185,7 @@ impl Admin {
             if failed.is_empty() || Instant::now() + pause >= deadline {
                 break;
             }
-            for (partition, error) in failed {
-                self.refresh_leader(partition, error).await;
-            }
+            self.refresh_leaders(failed).await;
             sleep(pause).await;
         }
         let missing = || Err(Error::protocol(ANY_BROKER, "it lacks a requested partition"));
@@ -202,22 +200,27 @@ impl Admin {
         Ok(leader.ok_or_else(leaderless)?.address.to_string())
     }
 
-    /// Finds the partition's new leader after a request failed with `error`. Caches the leader that
-    /// the error names if it is newer, and otherwise refreshes the topic's metadata.
-    async fn refresh_leader(&self, partition: &TopicPartition, error: &Error) {
+    /// Finds the new leaders of the partitions whose requests have failed. Caches the leader that an
+    /// error names if it is newer, and otherwise refreshes the topic's metadata, once per topic.
+    async fn refresh_leaders(&self, failed: Vec<(&TopicPartition, &Error)>) {
         let metadata = self.cluster.metadata();
-        let hint = match error {
-            Error::Refused(rejection) => rejection.leader.clone(),
-            _ => None,
-        };
-        if hint.is_some_and(|hint| metadata.update_leader(partition, hint)) {
-            return;
+        let mut stale = BTreeMap::new();
+        for (partition, error) in failed {
+            let hint = match error {
+                Error::Refused(rejection) => rejection.leader.clone(),
+                _ => None,
+            };
+            if !hint.is_some_and(|hint| metadata.update_leader(partition, hint)) {
+                stale.insert(&partition.topic, partition.partition);
+            }
         }
-        let leader = metadata.leader(&partition.topic, partition.partition);
-        let avoid = leader.as_ref().map(|leader| &*leader.address);
-        // Ignore a failed metadata refresh. If the problem persists, the next attempt to send the
-        // request reports it.
-        let _ = self.cluster.refresh(&partition.topic, avoid).await;
+        for (topic, partition) in stale {
+            let leader = metadata.leader(topic, partition);
+            let avoid = leader.as_ref().map(|leader| &*leader.address);
+            // Ignore a failed metadata refresh. If the problem persists, the next attempt to send the
+            // request reports it.
+            let _ = self.cluster.refresh(topic, avoid).await;
+        }
     }
 }
 

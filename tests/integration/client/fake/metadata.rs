@@ -98,6 +98,7 @@ impl MetadataService for Broker {
                 None => {}
             }
             let results = request.into_inner().topics.into_iter().map(|name| {
+                state.topics_described += 1;
                 let mut described = describe(state, &name);
                 if let (Ok(topic), 1..) = (&mut described, state.descriptions_behind) {
                     state.descriptions_behind -= 1;

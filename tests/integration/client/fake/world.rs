@@ -57,6 +57,8 @@ pub(crate) struct State {
     pub(crate) creations_without_response: u32,
     /// The number of `DescribeCluster` calls, which include the client's liveness probes.
     pub(crate) described: u32,
+    /// The number of topics that `DescribeTopics` calls have named.
+    pub(crate) topics_described: u32,
     pub(crate) controller: u32,
     /// Whether all fetches fail with a retriable error.
     pub(crate) unreadable: bool,
