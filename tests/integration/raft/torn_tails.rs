@@ -242,8 +242,16 @@ async fn a_broker_that_returns_after_it_was_given_up_adopts_the_new_log() {
     cluster.kill(stale).await;
     let before = cluster.worlds[&torn].sim.as_ref().unwrap().image();
     cluster.produce(1, &["second".to_owned()]).await;
+    // Without a saved commit index, the holder would truncate "second" like any uncommitted entry.
+    let second = cluster.partition(holder).raft_status().last;
+    until("the holder saves its commit index", || {
+        let votes =
+            dump::votes(&*cluster.worlds[&holder].disk, &cluster.data(holder).join("votes.log"));
+        votes.is_ok_and(|votes| votes.iter().any(|(_, record)| record.commit == second))
+    })
+    .await;
     cluster.kill(torn).await;
-    cluster.stop_and_cut_power(holder).await;
+    cluster.kill(holder).await;
     cluster.worlds[&torn].sim.as_ref().unwrap().load(before);
     tear_a_write(&cluster, torn);
     for id in others {
