@@ -20,8 +20,8 @@ def test_a_topic_that_both_sites_have_created_is_an_alarm_once_it_has_records(ea
     west.follow()
     for site in (west, east):
         site.run("topic create refunds -p 1")
-    west.sync()
-    assert west.alarms() == []
+    # Until the source's topic has a leader, the mirror cannot tell that it is empty.
+    wait_until(lambda: "refunds" in west.sync().stderr and not west.alarms(), "a mere difference")
     east.produce("refunds", "r")
     west.sync()
     assert "topic:refunds" in west.alarms()[0] and "tidelog_mirror_problems" in west.alarms()
