@@ -345,10 +345,11 @@ def test_streams_restores_from_a_merged_changelog(cluster, rdkafka, tmp_path):
         pipeline.start("streams", STATIC_MEMBER, "state.dir=first")
         cluster.configure(changelog, MERGED)
         pipeline.wait_for_progress()
+        # The first output may come from other partitions only.
+        end = lambda: rdkafka.list_offset(changelog, OffsetSpec.latest()).offset
+        wait_until(end, "records in the changelog's first partition")
         pipeline.kill_worker()
         # Compaction passes the open transaction once it has timed out.
-        end = rdkafka.list_offset(changelog, OffsetSpec.latest()).offset
-        assert end > 0
-        wait_until_merged(cluster, changelog, end)
+        wait_until_merged(cluster, changelog, end())
         pipeline.start("streams", STATIC_MEMBER, "state.dir=second")
         pipeline.finish(suspicious)
