@@ -34,8 +34,9 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>, Error> {
     Ok(free)
 }
 
-/// Yields ports from the blocks that it reserves. A TCP port is unbound until its broker starts, so
-/// the reservation of a block is a UDP socket on its first port.
+/// An iterator over the ports that this process has reserved. The process cannot hold the TCP ports,
+/// because its brokers must bind them. Instead, it locks a block of ports by binding a UDP socket to
+/// the block's first port, and other processes skip that block.
 #[derive(Default)]
 struct Reserved {
     sockets: Vec<UdpSocket>,
@@ -47,7 +48,7 @@ impl Reserved {
         let blocks = (FROM..TO).step_by(BLOCK.into());
         let count = blocks.len();
         let reserve = |first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?));
-        // A random start avoids the ports of a cluster that has just stopped, and may start again.
+        // Start at a random block, because a stopped cluster may need its old ports for a restart.
         let (first, socket) =
             blocks.cycle().skip(rand::random_range(0..count)).take(count).find_map(reserve)?;
         self.sockets.push(socket);
