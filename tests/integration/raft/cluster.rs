@@ -61,7 +61,7 @@ pub(crate) struct Cluster {
     /// Listeners of nodes that were not started yet.
     reserved: BTreeMap<NodeId, TcpListener>,
     pub(crate) wires: Wires,
-    config: PartitionConfig,
+    pub(crate) config: PartitionConfig,
     timings: Timings,
     /// Whether a silent node soon counts as failed. It is off unless a test cuts the network, so
     /// that a leader stays when the machine stalls. A killed node is noticed either way.

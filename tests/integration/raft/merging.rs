@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tidelog_log::disk::Disk;
@@ -113,6 +114,32 @@ async fn a_former_leader_merges_the_segments_whose_purge_it_postponed() {
     merged(&cluster, &[3 - leader], 220).await;
     cluster.transfer_to(node(3 - leader)).await;
     merged(&cluster, &[leader], 220).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_follower_reaches_the_goal_while_tombstones_wait() {
+    let mut cluster = Cluster::compacting().await;
+    cluster.config.compaction.as_mut().unwrap().delete_retention = Duration::from_hours(24);
+    for broker in [1, 2, 3] {
+        // Broker 3 rolls a segment only to reach the goal, which takes one more entry.
+        cluster.config.segment_bytes = if broker == 3 { 1 << 30 } else { 4 * 1024 };
+        cluster.kill(node(broker)).await;
+        cluster.restart(node(broker)).await;
+    }
+    cluster.transfer_to(node(1)).await;
+    let (leader, follower) = (cluster.partition(node(1)), cluster.partition(node(3)));
+    let mut end = 0;
+    while leader.watermarks().progress.compaction.mature.is_none() {
+        write(&cluster, end..end + 1).await;
+        end += 1;
+    }
+    let active = || segments(&cluster, node(1)).pop();
+    let before = active();
+    while active() == before {
+        write(&cluster, end..end + 1).await;
+        end += 1;
+    }
+    until("it has compacted", || follower.compacted_to() >= Offset(end - 1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

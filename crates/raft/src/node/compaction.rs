@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tidelog_log::{self as log, CompactLimits, CompactReport, CompactStep, Compacted, Log};
-use tidelog_state::partition::{Closed, Command, CompactionPolicy, Goal};
+use tidelog_state::partition::{Closed, Command, Compaction, CompactionPolicy, Goal};
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Offset, Timestamp};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
@@ -37,9 +38,9 @@ const STEP_BYTES: usize = 512 * 1024;
 /// map of record keys.
 pub const COMPACT_DECOMPRESS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How long a log that awaits compaction may be idle before the leader appends an entry to it.
-/// Replicas roll their active segment only on an append, and can compact it only once it is rolled.
-const IDLE: Duration = Duration::from_secs(30);
+/// For how many cleaning intervals a log that awaits compaction may be idle before the leader appends
+/// an entry to it. That is 30 s by default.
+const IDLE_INTERVALS: u32 = 3;
 
 /// How long the leader waits for a compaction command to commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -122,19 +123,7 @@ impl Shared {
         let cleanable = configs.cleanable(partition, decided);
         closed.retain(|segment| segment.end <= cleanable);
         let to = state.due(policy, now, &closed);
-        let mature_to = match state.to_mature() {
-            Some(to) => match self.has_compacted(partition, to).await {
-                ReplicaProgress::Compacted => Some(to),
-                // A replica can compact its active segment only after rolling it, and rolls it only
-                // when the next entry arrives. An idle partition gets no new entries, so append
-                // one: a compaction command for offset 0, which changes nothing else.
-                ReplicaProgress::Lagging if is_idle(&partition.replica.log, now) => {
-                    Some(Offset::ZERO)
-                }
-                ReplicaProgress::Lagging | ReplicaProgress::Unknown => None,
-            },
-            None => None,
-        };
+        let mature_to = self.check_replicas(partition, &state, now).await;
         let tombstones_to = state
             .tombstones_due(policy, now)
             .filter(|end| partition.archive().releases_tombstones(log_start, *end));
@@ -163,6 +152,36 @@ impl Shared {
                 debug!(%group, "timed out while telling the replicas how far to compact their logs")
             }
         }
+    }
+
+    /// Asks the replicas for their progress if the leader could act on it, and returns the
+    /// [`Goal::mature_to`] to replicate.
+    async fn check_replicas(
+        &self,
+        partition: &Partition,
+        state: &Compaction,
+        now: Timestamp,
+    ) -> Option<Offset> {
+        let is_idle = self.is_idle(&partition.replica.log, now);
+        let may_lag = *partition.compacted_everywhere.locked() < state.to;
+        if state.to_mature().is_none() && !(is_idle && may_lag) {
+            return None;
+        }
+        match self.has_compacted(partition, state.to).await {
+            ReplicaProgress::Compacted => {
+                *partition.compacted_everywhere.locked() = state.to;
+                state.to_mature()
+            }
+            // A replica can compact its active segment only after rolling it, and rolls it only
+            // when the next entry arrives. An idle partition gets no new entries, so append one: a
+            // compaction command for offset 0, which changes nothing else.
+            ReplicaProgress::Lagging => is_idle.then_some(Offset::ZERO),
+            ReplicaProgress::Unknown => None,
+        }
+    }
+
+    fn is_idle(&self, log: &Log, now: Timestamp) -> bool {
+        log.log_tail().append_time <= now.saturating_sub(self.config.clean_every * IDLE_INTERVALS)
     }
 
     /// Checks whether every replica has compacted its log up to `to`.
@@ -266,12 +285,6 @@ impl Shared {
             }
         }
     }
-}
-
-/// Whether nothing has been appended for `IDLE`.
-fn is_idle(log: &Log, now: Timestamp) -> bool {
-    let idle = now.0.saturating_sub(log.log_tail().append_time.0);
-    idle >= i64::try_from(IDLE.as_millis()).unwrap_or(i64::MAX)
 }
 
 fn closed(log: &Log) -> Vec<Closed> {

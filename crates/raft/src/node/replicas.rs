@@ -141,6 +141,7 @@ impl Node {
             executor: Arc::clone(&self.shared.env.executor),
             config: Arc::new(Mutex::new(config)),
             cleaned_at: Arc::default(),
+            compacted_everywhere: Arc::default(),
             retention_turn: Arc::default(),
             tier,
             remote: self.bucket().map(|bucket| RemoteLog::new(Arc::clone(bucket), group)),

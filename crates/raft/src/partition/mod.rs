@@ -73,6 +73,9 @@ pub struct Partition {
     /// The wall-clock time of the last retention check. `None` if this replica was not the leader,
     /// or its clock had jumped ahead and so could not be used to expire records.
     pub(crate) cleaned_at: Arc<Mutex<Option<Timestamp>>>,
+    /// The last compaction goal that this leader has seen all replicas reach. It only saves requests:
+    /// a repair can undo compaction, so the leader asks again before tombstones start to expire.
+    pub(crate) compacted_everywhere: Arc<Mutex<Offset>>,
     /// Held while a retention command for a partition with queues is in flight, and by
     /// [`Partition::pause_retention`]. It guards no data. It is held across `.await` because it orders
     /// two log commands: retention's and a redrive's.
