@@ -41,7 +41,7 @@ use futures_util::future::BoxFuture;
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{TopicName, TopicPartition};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Response, Status};
 
 pub use balancer::{BalancerStatus, ClusterSetting, ReplicaCopy};
@@ -185,7 +185,8 @@ impl Admin {
             if failed.is_empty() || Instant::now() + pause >= deadline {
                 break;
             }
-            self.refresh_leaders(failed).await;
+            // A timeout leaves stale leaders, and the last attempt reports their errors.
+            let _ = timeout_at(deadline, self.refresh_leaders(failed)).await;
             sleep(pause).await;
         }
         let missing = || Err(Error::protocol(ANY_BROKER, "it lacks a requested partition"));
