@@ -85,11 +85,13 @@ pub(super) async fn delete(
     confirm(globals, &consequence)?;
     queue.delete().await?;
     let topic = &summary.topic;
-    let fate = match describe_current(client, topic).await.map_err(Failure::from) {
-        Ok(_) => format!(", and kept topic {topic}"),
-        Err(err) if summary.owns_topic && err.is_unknown_topic() => {
-            format!(" and topic {topic}")
-        }
+    let lookup = match summary.owns_topic {
+        true => describe_current(client, topic).await.map(drop).map_err(Failure::from),
+        false => Ok(()),
+    };
+    let fate = match lookup {
+        Ok(()) => format!(", and kept topic {topic}"),
+        Err(err) if err.is_unknown_topic() => format!(" and topic {topic}"),
         // The queue is deleted, so the command has succeeded.
         Err(_) => String::new(),
     };
