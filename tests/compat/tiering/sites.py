@@ -49,8 +49,9 @@ class Tiered(Site):
         # That status is the leader's. A follower evicts later, and may become the leader.
         # It would also repair the objects whose records it still has.
         folders = [self._replica_dir(topic, broker) for broker in self.ids]
-        has_copy = lambda: run(["grep", "-rlF", "value-199 ", *folders], check=False).stdout
-        wait_until(lambda: not has_copy(), "eviction on all brokers")
+        # grep exits with 1 only if it has read every file and found no match.
+        search = lambda: run(["grep", "-rlF", "value-199 ", *folders], check=False).returncode
+        wait_until(lambda: search() == 1, "eviction on all brokers")
         return topic
 
     def status(self, topic):
