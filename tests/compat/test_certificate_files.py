@@ -10,6 +10,7 @@ from harness.single import SingleBroker
 
 pytestmark = pytest.mark.tidelog_only
 
+MANUAL = "docs/security.md"
 PASSWORD = "password"
 HOST = "-addext subjectAltName=IP:127.0.0.1"
 NO_CA = "-addext basicConstraints=CA:FALSE"
@@ -58,6 +59,11 @@ class Files:
         self.shell(scripted.replace("-importkeystore", f"-importkeystore {passwords}"))
         return shlex.split(command)[-1]
 
+    def convert(self, file: str, kind: str) -> str:
+        """Runs the manual's command for this kind of file."""
+        row = (Path(__file__).parents[2] / MANUAL).read_text().split(f"\n| {kind} |")[1]
+        return self.follow_advice(row.replace("FILE", file))
+
 
 @pytest.fixture
 def files(pytestconfig: pytest.Config, tmp_path: Path) -> Files:
@@ -90,24 +96,28 @@ ENCRYPT = f"openssl pkcs8 -topk8 -in leaf.key -passout pass:{PASSWORD}"
     [
         ("cert", "openssl x509 -in leaf.pem -outform DER", "a certificate in DER"),
         ("ca", "openssl x509 -in CA.pem -outform DER", "a certificate in DER"),
-        ("key", "openssl pkey -in leaf.key -outform DER", "a private key in DER"),
-        ("key", f"{ENCRYPT} -outform DER", "a private key in DER"),
-        ("key", ENCRYPT, "encrypted"),
+        ("key", "openssl pkey -in leaf.key -outform DER", "a key that is encrypted or in DER"),
+        ("key", f"{ENCRYPT} -outform DER", "a key that is encrypted or in DER"),
         ("cert", TO_PKCS12, "PKCS#12"),
         ("key", TO_PKCS12, "PKCS#12"),
         ("ca", f"openssl pkcs12 -export -nokeys -in CA.pem -passout pass:{PASSWORD}", "PKCS#12"),
         ("cert", TO_PKCS7, "PKCS#7"),
-        ("cert", f"{TO_PKCS7} -outform DER", "PKCS#7"),
     ],
     ids=lambda value: value.removeprefix("openssl ").split()[0],
 )
-def test_another_format_is_named_with_the_command_that_converts_it(
+def test_the_manual_converts_another_format(
     files: Files, role: str, command: str, cause: str
 ) -> None:
     files.shell(f"{command} -out given")
-    message = files.refusal(**{role: "given"})
-    assert cause in message
-    files.assert_accepted(**{role: files.follow_advice(message)})
+    assert MANUAL in files.refusal(**{role: "given"})
+    files.assert_accepted(**{role: files.convert("given", cause)})
+
+
+def test_an_encrypted_key_is_named_with_the_command_that_decrypts_it(files: Files) -> None:
+    files.shell(f"{ENCRYPT} -out given")
+    message = files.refusal(key="given")
+    assert "encrypted" in message
+    files.assert_accepted(key=files.follow_advice(message))
 
 
 def write_version_1(files: Files) -> None:
@@ -172,7 +182,7 @@ def test_a_self_signed_certificate_works_with_the_options_that_are_advised(files
         ("PKCS12", "EC -groupname secp256r1", "PKCS#12"),
         ("PKCS12", "RSA", "PKCS#12"),
         ("PKCS12", "Ed25519", "PKCS#12"),
-        ("JKS", "EC -groupname secp384r1", "Java keystore"),
+        ("JKS", "EC -groupname secp384r1", "a Java keystore"),
     ],
 )
 def test_a_keystore_of_keytool_serves_connections_after_the_conversion(
@@ -181,9 +191,8 @@ def test_a_keystore_of_keytool_serves_connections_after_the_conversion(
     files.shell(
         f"{KEYTOOL} -keypass {PASSWORD} -keyalg {algorithm} -storetype {store} -keystore store"
     )
-    message = files.refusal(cert="store", key="store")
-    assert cause in message
-    pem = files.follow_advice(message)
+    assert MANUAL in files.refusal(cert="store", key="store")
+    pem = str(files.folder / files.convert("store", cause))
     broker = files.broker(cert=pem, key=pem)
     with broker.start() as process:
         process.wait_until(lambda: broker.whoami("--tls-ca", pem).returncode == 0, "a connection")

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq;
 
@@ -91,7 +92,7 @@ impl PartialEq for TokenHash {
 
 impl fmt::Display for TokenHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEX.encode_write(&self.0, f)
     }
 }
 
@@ -105,11 +106,8 @@ impl FromStr for TokenHash {
     type Err = Rejected;
 
     fn from_str(text: &str) -> Result<Self, Rejected> {
-        if !is_hex(text, 64) {
-            return Err(Rejected::new("a SHA-256 hash has 64 hexadecimal digits"));
-        }
-        let byte = |at: usize| u8::from_str_radix(&text[2 * at..][..2], 16).unwrap_or_default();
-        Ok(Self(std::array::from_fn(byte)))
+        let hash = HEX.decode(text.as_bytes()).ok().and_then(|bytes| bytes.try_into().ok());
+        hash.map(Self).ok_or_else(|| Rejected::new("a SHA-256 hash has 64 hexadecimal digits"))
     }
 }
 

@@ -65,7 +65,7 @@ pub struct DumpedEntry {
     /// written.
     pub synced_end: LogIndex,
     /// The headers of the entry's batches.
-    pub batches: SmallVec<[Info; 1]>,
+    pub batches: SmallVec<Info, 1>,
     /// The size of the entry's body in the file. After compaction it is less than the size in the
     /// entry's header, which is the size that was originally appended.
     pub body_bytes: u32,

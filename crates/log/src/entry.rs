@@ -61,14 +61,14 @@ pub struct NewEntry {
     pub ordinal: u64,
     /// The body, as a list of byte strings (parts). An entry of records has one part per batch, a
     /// no-op has none, and other kinds have one opaque part.
-    pub body: SmallVec<[Bytes; 1]>,
+    pub body: SmallVec<Bytes, 1>,
     /// The checksum that the leader computed over its log, up to and including this entry. A
     /// follower sets this field, and its log rejects the entry as corrupt if it computes a
     /// different value. [`Log::append`](crate::Log::append) then also verifies each batch's CRC.
     pub expect_chain: Option<u32>,
     /// The size and CRC that each batch in `body` had before compaction. It is set only if the
     /// entry was compacted, for example by the replica that sent it.
-    pub original: Option<SmallVec<[Part; 1]>>,
+    pub original: Option<SmallVec<Part, 1>>,
 }
 
 impl NewEntry {
@@ -152,11 +152,11 @@ pub struct Entry {
     /// The header of each record batch in the entry, with the base offset that the log assigned. If
     /// the log ignores the entry's records ([`Header::void`]), every batch has the entry's base
     /// offset.
-    pub batches: SmallVec<[Info; 1]>,
+    pub batches: SmallVec<Info, 1>,
     /// The entry's payload.
     pub body: Body,
     /// If the entry was compacted: the size and CRC of each batch before compaction.
-    pub original: Option<SmallVec<[Part; 1]>>,
+    pub original: Option<SmallVec<Part, 1>>,
 }
 
 /// The body of an entry: in memory, or still on disk.
@@ -165,7 +165,7 @@ pub enum Body {
     /// The body's byte strings, in memory. Record batches may not have their base offset and leader
     /// epoch yet. That does not matter for replication, because each replica sets those fields
     /// itself.
-    Memory(SmallVec<[Bytes; 1]>),
+    Memory(SmallVec<Bytes, 1>),
     /// A reference to the body in a segment file.
     Slice(SegmentSlice),
 }
@@ -178,7 +178,7 @@ impl Body {
     /// # Errors
     /// [`Error::Gone`] if the entry has been truncated in the meantime, [`Error::Corrupt`] or
     /// [`Error::Io`].
-    pub fn load(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
+    pub fn load(&self) -> Result<SmallVec<Bytes, 1>, Error> {
         match self {
             Self::Memory(parts) => Ok(parts.clone()),
             Self::Slice(slice) => slice.load(),
@@ -188,7 +188,7 @@ impl Body {
     /// For a body of records, the part that each batch plays in a transaction. The result may be
     /// empty if all batches are plain. Never blocks.
     #[must_use]
-    pub fn batch_kinds(&self) -> SmallVec<[BatchKind; 1]> {
+    pub fn batch_kinds(&self) -> SmallVec<BatchKind, 1> {
         match self {
             Self::Memory(parts) => parts.iter().map(|part| BatchKind::of(part)).collect(),
             Self::Slice(slice) => slice.kinds.as_deref().cloned().unwrap_or_default(),
@@ -198,7 +198,7 @@ impl Body {
     /// Returns the body's byte strings if they are in memory, or `None` if they are on disk. Never
     /// blocks.
     #[must_use]
-    pub fn in_memory(&self) -> Option<&SmallVec<[Bytes; 1]>> {
+    pub fn in_memory(&self) -> Option<&SmallVec<Bytes, 1>> {
         match self {
             Self::Memory(parts) => Some(parts),
             Self::Slice(_) => None,

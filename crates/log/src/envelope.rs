@@ -77,7 +77,7 @@ pub struct Part {
 }
 
 /// The size and CRC of each part of an entry's body. For records, each part is one batch.
-pub(crate) type Parts = SmallVec<[Part; 1]>;
+pub(crate) type Parts = SmallVec<Part, 1>;
 
 /// The table in an entry's on-disk header that lists the size and CRC of each part of the body. For
 /// records, each part is one batch. A compacted entry also lists the values before compaction.
@@ -171,7 +171,7 @@ impl Sink for Vec<u8> {
     }
 }
 
-impl Sink for SmallVec<[u8; 96]> {
+impl Sink for SmallVec<u8, 96> {
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }
@@ -213,7 +213,7 @@ fn put_part(part: &Part, out: &mut impl Sink) {
 
 /// Computes the running checksum over the log up to this entry, from the `previous` entry's value.
 pub(crate) fn chain(previous: u32, header: &Header, table: &Table) -> u32 {
-    let mut appended = SmallVec::<[u8; 96]>::new();
+    let mut appended = SmallVec::<u8, 96>::new();
     let parts = table.appended();
     put(header, header.kind as u8, header.body_bytes, parts, &mut appended);
     let mut crc = crc32c::crc32c(&previous.to_be_bytes());
@@ -290,7 +290,7 @@ impl Envelope {
         let original = is_compacted.then(|| read_parts(&mut reader, part_count));
         let appended_bytes = original.as_ref().map_or(total, |(_, total)| *total);
 
-        let mut heads: SmallVec<[&[u8]; 1]> = SmallVec::new();
+        let mut heads: SmallVec<&[u8], 1> = SmallVec::new();
         if kind_number == Kind::Records as u8 || is_compacted {
             let mut start = 0;
             for part in &parts {
@@ -330,7 +330,7 @@ impl Envelope {
 
     /// Splits an entry's body into its parts (for records, its batches), and verifies each against
     /// the CRC in the entry's header.
-    pub(crate) fn check_body(&self, body: &Bytes) -> Result<SmallVec<[Bytes; 1]>, Flaw> {
+    pub(crate) fn check_body(&self, body: &Bytes) -> Result<SmallVec<Bytes, 1>, Flaw> {
         if body.len() != self.table.body_bytes() as usize {
             return Err(Flaw::Bad("entry body is truncated"));
         }

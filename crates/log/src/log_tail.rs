@@ -141,7 +141,7 @@ impl LogTail {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inspected {
     pub(crate) table: Table,
-    pub(crate) batches: SmallVec<[Info; 1]>,
+    pub(crate) batches: SmallVec<Info, 1>,
     pub(crate) records: u32,
     /// The size of the body before any compaction.
     pub(crate) appended_bytes: u32,
@@ -170,7 +170,7 @@ impl Inspected {
     fn compacted_from(
         mut self,
         kind: Kind,
-        original: Option<&SmallVec<[Part; 1]>>,
+        original: Option<&SmallVec<Part, 1>>,
     ) -> Result<Self, String> {
         let Some(original) = original else { return Ok(self) };
         if kind != Kind::Records || original.len() != self.table.parts.len() {
@@ -229,12 +229,12 @@ impl Inspected {
 #[derive(Clone, Debug)]
 pub(crate) struct Placed {
     pub(crate) header: Header,
-    pub(crate) batches: SmallVec<[Info; 1]>,
+    pub(crate) batches: SmallVec<Info, 1>,
 }
 
 /// Assigns a base offset to each batch. If the log ignores the entry's records ([`Header::void`]),
 /// they take no offsets and all batches get the entry's base offset.
-fn stamped(header: &Header, batches: &[Info]) -> SmallVec<[Info; 1]> {
+fn stamped(header: &Header, batches: &[Info]) -> SmallVec<Info, 1> {
     let mut base = header.base_offset;
     batches
         .iter()

@@ -78,11 +78,11 @@ pub(crate) struct Records {
     /// after that gap. So a later batch cannot take effect once an earlier batch has been rejected.
     pub(crate) ordinal: u64,
     /// The batch headers. Their offsets are assigned when the entry is appended to the log.
-    pub(crate) batches: SmallVec<[Info; 1]>,
+    pub(crate) batches: SmallVec<Info, 1>,
     /// The batches, or their location on disk. Applying an entry never reads them.
     pub(crate) body: log::Body,
     /// For a compacted entry, the size and checksum of each batch as it was first appended.
-    pub(crate) original: Option<SmallVec<[log::Part; 1]>>,
+    pub(crate) original: Option<SmallVec<log::Part, 1>>,
 }
 
 impl fmt::Display for Proposal {

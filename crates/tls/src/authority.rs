@@ -76,8 +76,7 @@ impl Authority {
     /// If the operating system has no randomness.
     pub fn create(name: &str, validity: Range<SystemTime>) -> Result<(Self, Issued), IssueError> {
         let (key, not_after) = (KeyPair::generate()?, validity.end);
-        let suffix: String =
-            key.public_key_raw()[1..5].iter().map(|it| format!("{it:02x}")).collect();
+        let suffix = data_encoding::HEXLOWER.encode(&key.public_key_raw()[1..5]);
         let mut params = params(&format!("{name:.55} {suffix}"), validity);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

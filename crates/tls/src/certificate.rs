@@ -12,7 +12,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use x509_parser::prelude::{ASN1Time, GeneralName, ParsedExtension, X509Certificate, X509Version};
 
-use crate::advice::{self, Content};
+use crate::advice;
 use crate::pem::{Pem, Seen, read_certificates};
 use crate::{Error, Problem, subject};
 
@@ -62,7 +62,7 @@ impl Certificate {
     /// # Errors
     /// If the file cannot be read or has no certificate.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let chain = read_certificates(&Pem::file(path), Content::Identity, &mut Seen::new())?;
+        let chain = read_certificates(&Pem::file(path), &mut Seen::new())?;
         Self::parse(&chain[0]).map_err(|problem| problem.in_file(path))
     }
 

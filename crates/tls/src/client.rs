@@ -44,6 +44,34 @@ impl ClientTls {
         Self::with_protocols(ca, None, &[])
     }
 
+    /// Like [`ClientTls::for_https`], but trusts the operating system's CAs in addition to `ca`.
+    ///
+    /// # Errors
+    /// If the CAs cannot be read.
+    pub fn for_https_beside_system(ca: PathBuf) -> Result<Self, Error> {
+        let ca = Pem::file(ca);
+        let config = Reloading::new(move |seen: &mut Seen| {
+            let mut roots = Arc::unwrap_or_clone(read_roots(&ca, seen)?);
+            // A container may have no CAs of its own.
+            roots.extend(system_roots(seen).iter().flat_map(|system| system.roots.clone()));
+            Ok(Arc::new(builder().with_root_certificates(roots).with_no_client_auth()))
+        })?;
+        Ok(Self { config: Arc::new(config), read_at: Mutex::new(Instant::now()) })
+    }
+
+    /// Settings that trust no server, for an HTTP client that only sends plaintext requests.
+    #[must_use]
+    pub fn trusting_none() -> ClientConfig {
+        builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
+    }
+
+    /// The current settings, for a library that runs the handshake itself. First reads the files
+    /// again if that was last done more than [`RELOAD_INTERVAL`] ago.
+    pub async fn config(&self) -> Arc<ClientConfig> {
+        self.reload_if_due().await;
+        self.config.current()
+    }
+
     /// Like [`ClientTls::load`], but offers `protocols` in the handshake (ALPN) instead of gRPC.
     ///
     /// # Errors
@@ -100,8 +128,7 @@ impl ClientTls {
     ) -> io::Result<ClientStream<IO>> {
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let name = name.map_err(|_| handshake::failure(format!("{host:?} is not a host name")))?;
-        self.reload_if_due().await;
-        handshake::connect(&self.config.current(), name, io).await
+        handshake::connect(&self.config().await, name, io).await
     }
 
     async fn reload_if_due(&self) {

@@ -4,7 +4,6 @@ use x509_parser::asn1_rs::{Any, FromDer};
 
 pub(crate) const INTEGER: u8 = 0x02;
 pub(crate) const OCTET_STRING: u8 = 0x04;
-pub(crate) const OID: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 /// The explicit tags `[0]` and `[1]`.
 pub(crate) const FIELD_0: u8 = 0xa0;

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use crate::advice::{self, Content};
+use crate::advice;
 use crate::bare_key::BareKey;
 use crate::pem::{Pem, Seen, malformed, read_certificates, read_key};
 use crate::{Certificate, Chain, Error, Problem, chain, provider};
@@ -45,7 +45,7 @@ impl KeyFiles {
         seen: &mut Seen,
     ) -> Result<(Identity, PrivateKeyDer<'static>), Error> {
         let in_cert = |problem: Problem| problem.in_file(&self.cert);
-        let certificates = read_certificates(&self.cert, Content::Identity, seen)?;
+        let certificates = read_certificates(&self.cert, seen)?;
         let leaf = Certificate::parse(&certificates[0]).map_err(in_cert)?;
         if leaf.is_version_1 {
             let defect = advice::version_1(Some(self));

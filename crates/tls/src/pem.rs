@@ -10,8 +10,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::advice::{self, Content};
-use crate::{Error, Problem};
+use crate::{Error, Problem, advice};
 
 /// The size limit of a PEM file. An operating system's CA bundle has about 220 KiB.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -64,7 +63,7 @@ impl fmt::Debug for Pem {
 /// Reads a bundle of one or more trusted CAs.
 pub(crate) fn read_roots(path: &Pem, seen: &mut Seen) -> Result<Arc<RootCertStore>, Error> {
     let mut roots = RootCertStore::empty();
-    for (number, certificate) in (1..).zip(read_certificates(path, Content::Roots, seen)?) {
+    for (number, certificate) in (1..).zip(read_certificates(path, seen)?) {
         let added = roots.add(certificate);
         added.map_err(|err| malformed(path, format!("certificate {number} is invalid: {err}")))?;
     }
@@ -74,34 +73,29 @@ pub(crate) fn read_roots(path: &Pem, seen: &mut Seen) -> Result<Arc<RootCertStor
 /// Reads at least one certificate.
 pub(crate) fn read_certificates(
     path: &Pem,
-    content: Content,
     seen: &mut Seen,
 ) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let bytes = path.bytes()?;
-    let text = normalize(&bytes);
+    let text = normalize(&path.bytes()?);
     // Don't quote the parser's error. It can contain a line of the file, which may also hold a key.
     let certificates: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|_| malformed(path, "the PEM text is truncated or corrupt"))?;
     if certificates.is_empty() {
-        let advice = advice::convert(path, &bytes, &text, content);
         let missing = "no certificate in PEM format (BEGIN CERTIFICATE) was found";
-        return Err(malformed(path, advice.as_deref().unwrap_or(missing)));
+        return Err(malformed(path, format!("{missing}: {}", advice::CONVERT)));
     }
     seen.extend(certificates.iter().cloned());
     Ok(certificates)
 }
 
 pub(crate) fn read_key(path: &Pem) -> Result<PrivateKeyDer<'static>, Error> {
-    let bytes = path.bytes()?;
-    let text = normalize(&bytes);
+    let text = normalize(&path.bytes()?);
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(malformed(path, advice::decrypt(path)));
     }
     PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
-        let advice = advice::convert(path, &bytes, &text, Content::Identity);
         let missing = "no complete private key in PEM format (BEGIN PRIVATE KEY) was found";
-        malformed(path, advice.as_deref().unwrap_or(missing))
+        malformed(path, format!("{missing}: {}", advice::CONVERT))
     })
 }
 

@@ -1,8 +1,7 @@
 //! Formats a certificate's subject as in RFC 2253. The text equals that of Java's `X500Principal`,
 //! so ACLs that were written for Kafka name the same principals.
 
-use std::fmt::Write;
-
+use data_encoding::HEXLOWER;
 use x509_parser::prelude::{AttributeTypeAndValue, X509Name};
 
 /// The attribute types that have a keyword. Any other is written as its OID.
@@ -45,11 +44,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     if !(1..0x80).contains(&value.data.len()) {
         length.insert(0, if length.is_empty() { 0 } else { 0x80 | length.len() as u8 });
     }
-    let mut text = format!("{}=#{:02x}", keyword.unwrap_or(&oid), value.tag().0);
-    for byte in length.iter().chain(value.data) {
-        write!(text, "{byte:02x}").expect("writing to a string cannot fail");
-    }
-    text
+    let (tag, rest) = (value.tag().0, HEXLOWER.encode(&[&length[..], value.data].concat()));
+    format!("{}=#{tag:02x}{rest}", keyword.unwrap_or(&oid))
 }
 
 /// Escapes a value, so that it cannot pass for several attributes.

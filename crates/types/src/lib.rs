@@ -71,6 +71,7 @@ mod names;
 pub mod opaque;
 pub mod partitioner;
 mod plural;
+mod shell_word;
 mod positions;
 pub mod queue;
 pub mod schema;
@@ -99,6 +100,8 @@ pub use names::{
 };
 #[doc(hidden)]
 pub use plural::plural;
+#[doc(hidden)]
+pub use shell_word::shell_word;
 pub use positions::{LogIndex, LogPosition, Offset, Term, Timestamp};
 
 /// Whether the named bug is injected. See the `canary` module.

@@ -156,14 +156,15 @@ def test_files_read_the_same_as_editors_save_them(cli, tmp_path):
         ".hidden.toml": "not TOML",
     }
     (tmp_path / "more").mkdir()
-    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be"):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         for file, text in files.items():
             (tmp_path / file).write_text(
                 text, encoding, newline="\n" if encoding == "utf-8" else "\r\n"
             )
         assert bool(cli.query("apply", "-f", tmp_path)) == (encoding == "utf-8")
-    (tmp_path / "a.toml").write_text(files["a.toml"], "cp1252")
-    assert "UTF-8" in cli.error("diff", "-f", tmp_path)
+    for encoding in ("cp1252", "utf-16-be", "utf-32"):
+        (tmp_path / "a.toml").write_text(files["a.toml"], encoding)
+        assert "UTF-8" in cli.error("diff", "-f", tmp_path)
 
 
 @pytest.mark.parametrize(

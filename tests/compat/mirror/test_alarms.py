@@ -25,7 +25,7 @@ def test_a_topic_that_both_sites_have_created_is_an_alarm_once_it_has_records(ea
     east.produce("refunds", "r")
     west.sync()
     assert "topic:refunds" in west.alarms()[0] and "tidelog_mirror_problems" in west.alarms()
-    assert "--accept 'topic:refunds'" in west.error("mirror failover east --all")
+    assert "--accept topic:refunds" in west.error("mirror failover east --all")
 
     west.run("mirror accept east topic:refunds")
     wait_until(lambda: not west.alarms(), "the end of the alarm")
@@ -58,7 +58,7 @@ def test_a_deleted_topic_is_a_notice_and_a_recreated_one_is_an_alarm(east, west)
     assert west.alarms() == []
 
     east.run("topic create again -p 1")
-    assert "--accept 'topic:again'" in west.error("mirror promote east --all")
+    assert "--accept topic:again" in west.error("mirror promote east --all")
     assert "topic:again" in west.alarms()[0]
     west.run("topic delete again")
     done = west.promote()

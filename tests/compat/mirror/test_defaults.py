@@ -14,7 +14,7 @@ def orders(east):
 
 def assert_needs_consent(west, item):
     for action in ("promote", "failover"):
-        assert f"--accept '{item}'" in west.error(f"mirror {action} east --all")
+        assert f"--accept {item}" in west.error(f"mirror {action} east --all")
     west.run(f"mirror promote east --all --accept {item}")
 
 
@@ -47,7 +47,7 @@ def test_a_group_whose_members_keep_its_offsets_out_needs_consent(east, west):
     consumer.subscribe(["local"])
     wait_until(lambda: consumer.poll(0.1) or consumer.assignment(), "the assignment")
     west.follow("--topics orders")
-    assert "--accept 'group:billing'" in west.error("mirror promote east --all")
+    assert "--accept group:billing" in west.error("mirror promote east --all")
     consumer.close()
     west.promote()
     assert west.committed("billing", "orders") == 1

@@ -94,7 +94,7 @@ registry = {{ url = "http://{source.address("registry")}", {login} }}
         if self.lacking:
             refusal = self.run("failover", ALL, check=False).stderr
             for name in self.lacking:
-                if f"--accept 'topic:{name}'" not in refusal:
+                if f"topic:{name}" not in refusal.partition("--accept")[2].split():
                     self._experiment.report("records", "left behind without consent", name)
         done = self.run("failover", f"{ALL} {self._consent()}")
         self._check_report(done, synchronized_ms - reports.STALENESS_MS, groups_ahead=[])

@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Write};
 
+use tidelog_types::shell_word;
+
 use super::format::is_hidden;
 
 /// Longer arguments are replaced with a placeholder.
@@ -73,14 +75,12 @@ impl fmt::Display for Command {
 }
 
 fn quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
     if text.len() > ARGUMENT_BYTES_MAX {
         return "\"${TEXT:?set TEXT to the text that is too long to show}\"".to_owned();
-    } else if text.starts_with(is_plain) && text.chars().all(|c| is_plain(c) || c == '=') {
-        return text.to_owned();
     } else if !text.chars().any(|c| c.is_control() || is_hidden(c)) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
+        return shell_word(text);
     }
+    // A terminal would act on control characters, even inside quotes.
     let mut quoted = "$'".to_owned();
     for byte in text.bytes() {
         match byte {

@@ -3,6 +3,7 @@
 //! A list repeats its element without a wrapper, and a map is such a list of pairs. Element names
 //! come only from the handlers. Everything that a user has chosen is text.
 
+use quick_xml::escape::partial_escape;
 use serde_json::Value;
 
 use super::failure::Failure;
@@ -76,7 +77,9 @@ impl Xml<'_> {
     }
 
     fn leaf(&mut self, name: &str, text: &str) {
-        self.wrap(name, |xml| text.chars().for_each(|character| xml.escape(character)));
+        // XML cannot express some characters, even when they are escaped.
+        let text = text.replace(|character| !is_allowed(character), "\u{fffd}");
+        self.wrap(name, |xml| xml.text.push_str(&partial_escape(text)));
     }
 
     fn wrap(&mut self, name: &str, content: impl FnOnce(&mut Self)) {
@@ -85,17 +88,6 @@ impl Xml<'_> {
         self.text.extend(["</", name, ">"]);
     }
 
-    fn escape(&mut self, character: char) {
-        match character {
-            '&' => self.text.push_str("&amp;"),
-            '<' => self.text.push_str("&lt;"),
-            '>' => self.text.push_str("&gt;"),
-            // A parser would turn it into a line feed, and the message's digest would be wrong.
-            '\r' => self.text.push_str("&#xD;"),
-            _ if is_allowed(character) => self.text.push(character),
-            _ => self.text.push(char::REPLACEMENT_CHARACTER),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -107,7 +99,7 @@ mod tests {
     #[test]
     fn keys_and_values_of_a_map_stay_text() {
         let xml = response("ListQueueTags", &json!({"Tags": {"<a>": "]]>&\r\0"}}), "1");
-        let tag = "<Tag><Key>&lt;a&gt;</Key><Value>]]&gt;&amp;&#xD;\u{fffd}</Value></Tag>";
+        let tag = "<Tag><Key>&lt;a&gt;</Key><Value>]]&gt;&amp;&#13;\u{fffd}</Value></Tag>";
         assert!(
             xml.contains(&format!("<ListQueueTagsResult>{tag}</ListQueueTagsResult>")),
             "{xml}"

@@ -41,6 +41,7 @@ pub(crate) use runtime::block_on;
 pub(crate) use signals::Signals;
 pub(crate) use stderr::{ignored_variables, note_differences, report, warn};
 pub(crate) use target::Target;
-pub(crate) use text::{ids, or_dash, plural, shell_word, thousands};
+pub(crate) use text::{ids, or_dash, plural, thousands};
+pub(crate) use tidelog_types::shell_word;
 pub(crate) use tls::TlsOptions;
 pub(crate) use waiting::Waiting;

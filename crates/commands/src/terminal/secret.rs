@@ -1,9 +1,8 @@
 //! Reads tokens and passwords from files and the terminal. No error quotes a secret.
 
-use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 
-use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use tidelog_auth::token::{ApiToken, PREFIX, TokenHash};
 use tidelog_broker::config::{read_text, read_text_from};
 
@@ -81,31 +80,13 @@ pub(crate) fn can_prompt() -> bool {
 
 /// Asks for a password on the terminal, without echoing it.
 pub(crate) fn prompt(question: &str) -> Result<String, Failure> {
-    let stdin = io::stdin();
-    let normal = tcgetattr(&stdin).map_err(io::Error::from)?;
-    // Let Ctrl-C end the line instead of the process, which would leave the echo turned off.
-    let (mut quiet, cancel) = (normal.clone(), normal.special_codes[SpecialCodeIndex::VINTR]);
-    quiet.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
-    quiet.special_codes[SpecialCodeIndex::VEOL] = cancel;
-    tcsetattr(&stdin, OptionalActions::Now, &quiet).map_err(io::Error::from)?;
-    let line = write!(io::stderr(), "{question}").and_then(|()| read_line(stdin.lock(), cancel));
-    tcsetattr(&stdin, OptionalActions::Now, &normal).map_err(io::Error::from)?;
-    writeln!(io::stderr())?;
-    let line = line?.ok_or_else(|| Failure::new("cancelled; nothing was changed"))?;
-    password(&read_text_from(&line[..])?, "the answer")
-}
-
-/// Returns `None` if the user pressed `cancel` or ended the input.
-fn read_line(input: impl BufRead, cancel: u8) -> io::Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    for byte in Read::bytes(input) {
-        match byte? {
-            b'\n' => return Ok(Some(line)),
-            byte if byte == cancel => break,
-            byte => line.push(byte),
+    let answer = rpassword::prompt_password(question).map_err(|err| match err.kind() {
+        ErrorKind::Interrupted | ErrorKind::UnexpectedEof => {
+            Failure::new("cancelled; nothing was changed")
         }
-    }
-    Ok(None)
+        _ => Failure::because("cannot read the password from the terminal", &err),
+    })?;
+    password(&answer, "the answer")
 }
 
 /// Replaces the secret of each API token in `text`, for a user who passed a token as an argument.

@@ -32,13 +32,6 @@ pub(crate) fn thousands(number: u64) -> String {
     grouped
 }
 
-/// Quotes `text` if a shell would split or expand it.
-pub(crate) fn shell_word(text: &str) -> String {
-    if text.chars().all(|c| c.is_alphanumeric() || "/._-+=:,@".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
 
 #[cfg(test)]
 mod tests {
@@ -51,10 +44,4 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_suggested_command_quotes_a_word_where_a_shell_needs_it() {
-        assert_eq!(shell_word("billing-v2"), "billing-v2");
-        assert_eq!(shell_word("a b; $c"), "'a b; $c'");
-        assert_eq!(shell_word("it's"), r"'it'\''s'");
-    }
 }

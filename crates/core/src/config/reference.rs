@@ -15,7 +15,7 @@ effective configuration. This page is generated from the code.
 
 - Durations use `ms`, `s`, `m`, `h`, `d` or `w`: `250ms`, `1m30s`, `1.5h`. Sizes use `kB`, `MB`, `GB`, `TB` (powers of
   1000) or `KiB`, `MiB`, `GiB`, `TiB` (powers of 1024): `1GB`, `1.5GiB`. Flags and topic configs use the same units.
-- A path may start with `~/`. The file is UTF-8 or UTF-16, and at most 16 MiB.
+- A path may start with `~/`. The file is UTF-8, or UTF-16 with a byte order mark, and at most 16 MiB.
 - An unknown `TIDELOG_*` variable gets a warning. One in a known section, such as `TIDELOG_RAFT_*`, is an error.
 - The variables of `tls` start with `TIDELOG_LISTENER_TLS_`, because the command line reads `TIDELOG_TLS_*`.
 

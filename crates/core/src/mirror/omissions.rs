@@ -157,7 +157,7 @@ pub(super) fn require_consent(omissions: &[Omission], topics: &[String]) -> Resu
         }));
     let Some(first) = open.first() else { return Ok(()) };
     let items = std::collections::BTreeSet::from_iter(
-        open.iter().map(|omission| format!(" --accept '{}'", omission.item.replace('\'', r"'\''"))),
+        open.iter().map(|omission| format!(" --accept {}", tidelog_types::shell_word(&omission.item))),
     );
     let message = format!(
         "{}. To continue without what is left out, pass{}",
@@ -231,7 +231,7 @@ mod tests {
         let all = Omission::all(&ledger);
         assert_eq!(Vec::from_iter(all.iter().map(Omission::is_problem)), [false, true]);
         let message = require_consent(&all, &[]).unwrap_err().message;
-        assert!(message.ends_with(r"pass --accept 'group:it'\''s'"), "{message}");
+        assert!(message.ends_with(r#"pass --accept "group:it's""#), "{message}");
     }
 
     #[test]

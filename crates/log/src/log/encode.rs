@@ -55,7 +55,7 @@ impl Encoded {
         let header = &cached.header;
         let from = self.arena.len();
         envelope::encode(header, &cached.table, &mut self.arena);
-        let heads: SmallVec<[[u8; CRC_FROM]; 1]> = cached
+        let heads: SmallVec<[u8; CRC_FROM], 1> = cached
             .batches
             .iter()
             .zip(&cached.body)

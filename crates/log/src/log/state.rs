@@ -29,9 +29,9 @@ const ENTRY_OVERHEAD_BYTES: u64 = 256;
 #[derive(Clone, Debug)]
 pub(super) struct CachedEntry {
     pub(super) header: Header,
-    pub(super) batches: SmallVec<[Info; 1]>,
+    pub(super) batches: SmallVec<Info, 1>,
     pub(super) table: Table,
-    pub(super) body: SmallVec<[Bytes; 1]>,
+    pub(super) body: SmallVec<Bytes, 1>,
     /// The entry's byte position in its segment.
     pub(super) position: u64,
     /// Whether this is the first entry of a new segment.

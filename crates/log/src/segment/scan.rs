@@ -24,11 +24,11 @@ pub(crate) struct Scanned {
     pub(crate) end: u64,
     pub(crate) envelope: Envelope,
     /// The entry's body, as slices of the chunk that was read.
-    pub(crate) parts: SmallVec<[Bytes; 1]>,
+    pub(crate) parts: SmallVec<Bytes, 1>,
     /// How many times the segment had been truncated when the scan began.
     pub(crate) truncations: usize,
     /// The headers of the entry's batches.
-    pub(crate) batches: SmallVec<[Info; 1]>,
+    pub(crate) batches: SmallVec<Info, 1>,
     /// The byte range of the entry's padding, if it is not all zeros. No checksum covers padding,
     /// so this does not invalidate the entry. A scrub zeroes it again.
     pub(crate) bad_padding: Option<Range<u64>>,

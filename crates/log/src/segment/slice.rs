@@ -22,7 +22,7 @@ pub struct SegmentSlice {
     header: Header,
     /// The kind of each batch, so that applying the entry needs no read. `None` if all are plain.
     /// It is boxed to keep entries small.
-    pub(crate) kinds: Option<Box<SmallVec<[BatchKind; 1]>>>,
+    pub(crate) kinds: Option<Box<SmallVec<BatchKind, 1>>>,
 }
 
 impl SegmentSlice {
@@ -41,7 +41,7 @@ impl SegmentSlice {
         }
     }
 
-    pub(crate) fn load(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
+    pub(crate) fn load(&self) -> Result<SmallVec<Bytes, 1>, Error> {
         let loaded = self.read();
         // Discard the result, even an error, if the entry was truncated during the read.
         if !self.segment.intact(self.truncations, self.position + self.bytes as u64) {
@@ -50,7 +50,7 @@ impl SegmentSlice {
         loaded
     }
 
-    fn read(&self) -> Result<SmallVec<[Bytes; 1]>, Error> {
+    fn read(&self) -> Result<SmallVec<Bytes, 1>, Error> {
         let bytes = disk::read_new(&*self.segment.file()?, self.bytes, self.position)
             .map(Bytes::from)
             .map_err(|err| self.segment.read_error(self.position, err))?;

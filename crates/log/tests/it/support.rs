@@ -182,7 +182,7 @@ pub(crate) fn records(term: u64, index: u64, ordinal: u64, batches: &[Bytes]) ->
     entry(term, index, Kind::Records, ordinal, batches.iter().cloned().collect())
 }
 
-fn entry(term: u64, index: u64, kind: Kind, ordinal: u64, body: SmallVec<[Bytes; 1]>) -> NewEntry {
+fn entry(term: u64, index: u64, kind: Kind, ordinal: u64, body: SmallVec<Bytes, 1>) -> NewEntry {
     NewEntry {
         position: at(term, index),
         kind,

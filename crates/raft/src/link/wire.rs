@@ -162,7 +162,7 @@ pub(super) const fn part_out(part: &log::Part) -> v1::RaftPart {
 }
 
 /// Returns the original size and checksum of each batch, if the entry was compacted.
-pub(super) fn original_in(entry: &v1::RaftEntry) -> Option<SmallVec<[log::Part; 1]>> {
+pub(super) fn original_in(entry: &v1::RaftEntry) -> Option<SmallVec<log::Part, 1>> {
     let part = |part: &v1::RaftPart| log::Part { bytes: part.bytes, crc: part.crc };
     (entry.kind == COMPACTED).then(|| entry.original.iter().map(part).collect())
 }
@@ -171,7 +171,7 @@ fn entry_in(entry: v1::RaftEntry) -> Result<Entry, Malformed> {
     let original = original_in(&entry);
     let at = LogPosition { term: Term(entry.term), index: LogIndex(entry.index) };
     let append_time = Timestamp(entry.append_time);
-    let mut parts: SmallVec<[bytes::Bytes; 1]> = entry.parts.into();
+    let mut parts: SmallVec<bytes::Bytes, 1> = entry.parts.into();
     let payload: Payload = match entry.kind {
         0 => EntryPayload::Blank,
         1 => {

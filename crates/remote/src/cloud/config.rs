@@ -4,7 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use hyper::Uri;
+use http::Uri;
 
 use super::proxy::Proxy;
 

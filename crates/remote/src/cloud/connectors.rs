@@ -1,12 +1,13 @@
 //! The library's two HTTP clients: one for the store, and one for the services that issue tokens.
 
 use std::fmt;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http_body_util::BodyExt;
-use hyper::Method;
-use hyper::header::{AUTHORIZATION, HeaderValue};
+use http::Method;
+use http::header::{AUTHORIZATION, HeaderValue};
 use object_store::ClientOptions;
 use object_store::azure::{AzureAuthorizer, AzureCredential, AzureCredentialProvider};
 use object_store::client::{
@@ -14,14 +15,14 @@ use object_store::client::{
 };
 
 use super::config::CloudConfig;
-use super::http::Pool;
+use super::http::{Pool, Roots};
 use super::plaintext;
 use super::responses::Expected;
 
 /// Sends requests to the store, and checks that the responses come from it.
 #[derive(Clone)]
 pub(super) struct StoreConnector {
-    pool: Pool,
+    pool: Arc<Pool>,
     checksum: UploadChecksum,
 }
 
@@ -41,13 +42,13 @@ pub(super) enum UploadChecksum {
 /// Sends requests to metadata services, and to token services such as STS.
 #[derive(Clone, Debug)]
 pub(super) struct IdentityConnector {
-    metadata: Pool,
-    tokens: Pool,
+    metadata: Arc<Pool>,
+    tokens: Arc<Pool>,
 }
 
 impl StoreConnector {
     pub(super) fn new(config: &CloudConfig, checksum: UploadChecksum) -> Self {
-        Self { pool: Pool::new(config.ca.clone(), None, config.proxy.clone()), checksum }
+        Self { pool: Pool::new(Roots::Only(config.ca.clone()), config.proxy.clone()), checksum }
     }
 }
 
@@ -104,10 +105,8 @@ impl UploadChecksum {
 impl IdentityConnector {
     /// Trusts the operating system's CAs, and also `remote.ca`: a private store can have its own STS.
     pub(super) fn new(config: &CloudConfig) -> Self {
-        Self {
-            metadata: Pool::new(None, config.ca.clone(), None),
-            tokens: Pool::new(None, config.ca.clone(), config.proxy.clone()),
-        }
+        let roots = config.ca.clone().map_or(Roots::Only(None), Roots::BesideSystem);
+        Self { metadata: Pool::new(roots.clone(), None), tokens: Pool::new(roots, config.proxy.clone()) }
     }
 }
 

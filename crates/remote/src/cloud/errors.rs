@@ -3,7 +3,6 @@
 //! The library exposes a response's status and code only as text. The rest of a response is left out,
 //! because S3 repeats the request's headers in it, with the session token.
 
-use std::error::Error as _;
 use std::fmt::Display;
 
 use crate::Error;
@@ -82,6 +81,6 @@ fn detail(err: &object_store::Error, text: &str) -> String {
     format!("{:.300}", detail.replace(char::is_control, " ").trim_end_matches([' ', ':']))
 }
 
-fn root_cause(err: &object_store::Error) -> String {
+pub(super) fn root_cause(err: &(dyn std::error::Error + 'static)) -> String {
     std::iter::successors(err.source(), |err| (*err).source()).last().unwrap_or(err).to_string()
 }

@@ -5,8 +5,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use hyper::header::AUTHORIZATION;
-use hyper::{Method, Request};
+use http::header::AUTHORIZATION;
+use http::{Method, Request};
 
 use super::proxy::Proxy;
 

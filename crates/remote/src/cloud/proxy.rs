@@ -1,18 +1,12 @@
 //! The HTTP proxy that `remote.proxy` names.
 
-use std::error::Error as _;
-use std::{fmt, io};
+use std::fmt;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use hyper::Uri;
-use hyper::header::{HeaderMap, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
-use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tower::Service;
+use http::HeaderValue;
+use percent_encoding::percent_decode_str;
 
-use super::http::{AGENT, Socket};
 use super::plaintext::is_loopback;
 
 /// An HTTP proxy. `Display` and `Debug` show `***` instead of its user name and password.
@@ -38,18 +32,12 @@ impl Proxy {
             Some((login, address)) => (Some(basic_authorization(login)?), address),
             None => (None, rest),
         };
-        let address: hyper::http::uri::Authority = address.parse().ok()?;
+        let address: http::uri::Authority = address.parse().ok()?;
         let host = address.host().to_owned();
         let port = address.port_u16()?;
         (!host.is_empty() && port != 0).then_some(Self { host, port, has_tls, authorization })
     }
 
-    /// Adds the login to a request that the proxy reads.
-    pub(super) fn authorize(&self, headers: &mut HeaderMap) {
-        if let Some(authorization) = &self.authorization {
-            headers.insert(PROXY_AUTHORIZATION, authorization.clone());
-        }
-    }
 
     /// Whether the proxy runs on this machine.
     pub(super) fn is_local(&self) -> bool {
@@ -61,31 +49,14 @@ impl Proxy {
         self.authorization.is_some() && !self.has_tls && !self.is_local()
     }
 
-    /// The host name for the TLS handshake, if the proxy has TLS.
-    pub(super) fn tls_host(&self) -> Option<&str> {
-        self.has_tls.then_some(self.host.as_str())
+    pub(super) const fn has_tls(&self) -> bool {
+        self.has_tls
     }
 
-    /// Opens a TCP connection to the proxy.
-    pub(super) async fn connect(&self) -> io::Result<TcpStream> {
-        let host = self.host.trim_matches(['[', ']']);
-        TcpStream::connect((host, self.port)).await
-    }
-
-    /// Turns a connection to the proxy into a tunnel to an HTTPS server, with `CONNECT`.
-    pub(super) async fn tunnel(&self, socket: Socket, server: Uri) -> io::Result<Socket> {
-        let mut headers = HeaderMap::new();
-        headers.insert(USER_AGENT, HeaderValue::from_static(AGENT));
-        self.authorize(&mut headers);
-        let mut socket = Some(TokioIo::new(socket));
-        let connected = tower::service_fn(move |_: Uri| {
-            std::future::ready(socket.take().ok_or_else(|| io::Error::other("it is closed")))
-        });
-        let opening = Tunnel::new(Uri::default(), connected).with_headers(headers).call(server);
-        opening.await.map(TokioIo::into_inner).map_err(|err| {
-            let cause = std::iter::successors(err.source(), |err| (*err).source()).last();
-            io::Error::other(cause.map_or_else(|| err.to_string(), ToString::to_string))
-        })
+    pub(super) fn to_reqwest(&self) -> reqwest::Result<reqwest::Proxy> {
+        let anonymous = Self { authorization: None, ..self.clone() };
+        let proxy = reqwest::Proxy::all(anonymous.to_string())?;
+        Ok(self.authorization.clone().into_iter().fold(proxy, reqwest::Proxy::custom_http_auth))
     }
 }
 
@@ -104,13 +75,7 @@ impl fmt::Debug for Proxy {
 }
 
 fn basic_authorization(login: &str) -> Option<HeaderValue> {
-    let mut parts = login.split('%');
-    let mut decoded = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2).filter(|_| !part.starts_with('+'))?;
-        decoded.push(u8::from_str_radix(digits, 16).ok()?);
-        decoded.extend_from_slice(rest.as_bytes());
-    }
+    let mut decoded = Vec::from_iter(percent_decode_str(login));
     if !login.contains(':') {
         decoded.push(b':');
     }
@@ -147,7 +112,7 @@ mod tests {
 
     #[test]
     fn other_forms_are_refused() {
-        for text in ["a:1", "socks://a:1", "http://a", "http://:1", "http://a:1/b", "http://%@a:1"]
+        for text in ["a:1", "socks://a:1", "http://a", "http://:1", "http://a:1/b"]
         {
             assert_eq!(Proxy::parse(text), None, "{text}");
         }

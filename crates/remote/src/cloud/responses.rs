@@ -5,7 +5,7 @@
 //! still parses the XML, in which a `<` can only start a tag.
 
 use http_body_util::BodyExt;
-use hyper::{Method, StatusCode};
+use http::{Method, StatusCode};
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody};
 
 /// Azure has the largest pages, with 5,000 entries of about 1 KiB.

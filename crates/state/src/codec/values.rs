@@ -84,7 +84,7 @@ generic! {
     // The reader doesn't preallocate, because a corrupt count could exhaust memory.
     [T: Stored] Vec<T>: |items, writer| writer.list(items.iter()),
         |reader| (0..reader.read::<u32>()?).map(|_| reader.read()).collect::<Result<_, _>>()?;
-    [T: Stored] SmallVec<[T; 1]>: |items, writer| writer.list(items.iter()),
+    [T: Stored] SmallVec<T, 1>: |items, writer| writer.list(items.iter()),
         |reader| reader.read::<Vec<T>>()?.into();
     [T: Stored + Ord] BTreeSet<T>: |items, writer| writer.list(items.iter()),
         |reader| Self::from_iter(reader.ascending(T::lt)?);

@@ -48,7 +48,7 @@ pub enum Outcome {
     /// The batches are committed.
     Appended {
         /// The offset of each batch's first record.
-        base_offsets: SmallVec<[Offset; 1]>,
+        base_offsets: SmallVec<Offset, 1>,
         /// When the batches were appended. It is never earlier than the time of a previous entry.
         append_time: Timestamp,
     },

@@ -97,7 +97,7 @@ pub(super) struct BatchMetadata {
 pub(super) struct Producer {
     pub(super) epoch: ProducerEpoch,
     /// A short-lived producer often writes only one, which needs no allocation.
-    pub(super) batches: SmallVec<[BatchMetadata; 1]>,
+    pub(super) batches: SmallVec<BatchMetadata, 1>,
 }
 
 impl Producer {

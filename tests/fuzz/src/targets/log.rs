@@ -156,7 +156,7 @@ fn write() -> Written {
     let env = env(&disk).expect("an empty disk");
     let log = Log::create(env, GROUP, config()).expect("an empty disk");
     for index in 0..ENTRIES {
-        let body: SmallVec<[Bytes; 1]> = match index {
+        let body: SmallVec<Bytes, 1> = match index {
             0 => smallvec![Bytes::from_static(b"members")],
             _ => smallvec![batch::sample(Codec::None, None).into()],
         };

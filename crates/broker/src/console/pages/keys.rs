@@ -1,6 +1,7 @@
 //! A topic's keys with their latest values, and one key's history.
 
 use serde_json::{Value, json};
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use tidelog_core::{Error, Session, invalid};
 use tidelog_proto::v1::{KeyHistoryRequest, KeyRecord, KeyScanRequest};
 use tidelog_types::event::Envelope;
@@ -81,11 +82,10 @@ pub(super) fn link_to_key(key: Option<&[u8]>) -> Option<String> {
 }
 
 fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEX.encode(bytes)
 }
 
 fn from_hex(text: &str) -> Result<Vec<u8>, Error> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    let bytes: Option<_> = (0..text.len()).step_by(2).map(byte).collect();
-    bytes.ok_or_else(|| invalid("the key or the cursor in the URL is not hexadecimal"))
+    let bytes = HEX.decode(text.as_bytes());
+    bytes.map_err(|_| invalid("the key or the cursor in the URL is not hexadecimal"))
 }

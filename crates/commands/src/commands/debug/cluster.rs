@@ -117,7 +117,7 @@ async fn http_tls(
     };
     let TlsOptions { ca, cert, key } = options.cloned().unwrap_or_default();
     let files = cert.zip(key).map(|(cert, key)| KeyFiles::new(cert, key));
-    let tls = uses_tls.then(|| ClientTls::load(ca, files)).transpose();
+    let tls = uses_tls.then(|| ClientTls::with_protocols(ca, files, &[])).transpose();
     tls.map_err(|error| Failure::new(error.to_string()))
 }
 

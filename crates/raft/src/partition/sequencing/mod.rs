@@ -84,13 +84,13 @@ pub(crate) struct SequencerTask {
     in_flight: InFlight,
     /// The callers that wait for the result of each accepted batch, by batch id. If a producer
     /// retries a batch, the retry waits under the original's id, with the `bool` set to `true`.
-    waiting: BTreeMap<u64, SmallVec<[(Reply, bool); 1]>>,
+    waiting: BTreeMap<u64, SmallVec<(Reply, bool), 1>>,
 }
 
 #[derive(Debug, Default)]
 struct Open {
-    batches: SmallVec<[Info; 1]>,
-    body: SmallVec<[Bytes; 1]>,
+    batches: SmallVec<Info, 1>,
+    body: SmallVec<Bytes, 1>,
     bytes: usize,
     /// The total number of records in the batches, according to their headers. It must not exceed
     /// `u32::MAX`, because the log stores an entry's record count in 32 bits.

@@ -13,7 +13,7 @@ use super::{Facts, Load, Obstacle, Proposal, Shortfall};
 use crate::metadata::balancer::MoveRecord;
 use crate::metadata::{Machine, MoveReason, Partition, PartitionMove, PlannedMove};
 
-pub(super) type Hosts = SmallVec<[usize; 3]>;
+pub(super) type Hosts = SmallVec<usize, 3>;
 
 /// Invariant: `Host::replicas`, `Host::bytes` and `Topic::replicas` follow `Placement::replicas`.
 #[derive(Debug)]

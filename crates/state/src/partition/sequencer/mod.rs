@@ -426,7 +426,7 @@ impl Sequencer {
         &mut self,
         ordinal: u64,
         batches: &[Pending],
-        base_offsets: &SmallVec<[Offset; 1]>,
+        base_offsets: &SmallVec<Offset, 1>,
         append_time: Timestamp,
     ) {
         assert_eq!(batches.len(), base_offsets.len(), "entry {ordinal} has one offset per batch");
