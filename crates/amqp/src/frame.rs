@@ -29,7 +29,6 @@ const BASIC: u16 = 60;
 
 /// A frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Frame {
     /// Its channel, or 0 for the connection.
     pub channel: u16,
@@ -39,7 +38,6 @@ pub struct Frame {
 
 /// The content of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Payload {
     /// A method.
     Method(Method),

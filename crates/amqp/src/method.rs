@@ -9,7 +9,6 @@ macro_rules! methods {
     ($($class:literal, $id:literal, $name:ident { $($field:ident: $type:ty),* })*) => {
         /// A method with its arguments.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         #[allow(missing_docs, reason = "the variants and fields have the specification's names")]
         pub enum Method {
             $($name { $($field: $type),* },)*

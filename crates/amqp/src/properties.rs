@@ -9,7 +9,6 @@ macro_rules! properties {
     ($($name:ident: $type:ty = $bit:literal, $read:expr, $write:expr;)*) => {
         /// The properties of a message. Short strings are bytes, because clients put binary ids there.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
-        #[non_exhaustive]
         #[allow(missing_docs, reason = "the fields have the specification's names")]
         pub struct Properties {
             $(pub $name: Option<$type>,)*

@@ -4,7 +4,6 @@ macro_rules! reply_codes {
     ($($variant:ident = $number:literal, $name:literal;)*) => {
         /// A reply code.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         #[allow(missing_docs, reason = "the variants have the specification's names")]
         pub enum ReplyCode {
             $($variant = $number,)*

@@ -15,7 +15,6 @@ macro_rules! values {
     ($($(#[$doc:meta])* $variant:ident($type:ty) = $code:literal;)*) => {
         /// A value in a table.
         #[derive(Clone, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         #[allow(missing_docs, reason = "the names say it all")]
         pub enum Value {
             $($(#[$doc])* $variant($type),)*

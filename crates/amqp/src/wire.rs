@@ -6,7 +6,6 @@ use crate::ReplyCode;
 
 /// Why bytes are not a valid frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// The frame is larger than was negotiated.
     #[error("the frame has {0} bytes, but at most {1} were negotiated")]

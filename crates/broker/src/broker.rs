@@ -7,11 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
-use tidelog_core::config::{Config, HostPort, ListenerConfig, Settings};
-use tidelog_core::{
-    Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, ListenerName, RunError,
-    StartError, Tls, limits,
-};
+use tidelog_core::config::{Config, HostPort};
+use tidelog_core::{Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, RunError, StartError, Tls, limits};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -74,7 +71,7 @@ pub struct Broker {
 #[derive(Debug)]
 #[must_use]
 pub struct Builder {
-    config: Settings,
+    config: Config,
     env: Environment,
     authorizer: Arc<dyn Authorizer>,
 }
@@ -109,10 +106,9 @@ impl Broker {
         Self::builder(config, env).start()
     }
 
-    /// Returns a builder, for a broker that needs more than a [`Config`]: an authorizer, or the
-    /// optional listeners, TLS or access control, which are configured in [`Settings`].
-    pub fn builder(config: impl Into<Settings>, env: Environment) -> Builder {
-        Builder { config: config.into(), env, authorizer: Arc::new(AllowAll) }
+    /// Returns a builder, for a broker that needs an authorizer.
+    pub fn builder(config: Config, env: Environment) -> Builder {
+        Builder { config, env, authorizer: Arc::new(AllowAll) }
     }
 
     async fn bind_and_serve(
@@ -122,9 +118,9 @@ impl Broker {
         let tls = Tls::start(&mut config, &mut env)?;
         let data_dir = DataDir::open(&config, &env).await?;
         let mut addresses = BTreeMap::new();
-        let client = bind(&config, &env, ListenerName::Client, &mut addresses).await?;
-        let internal = bind(&config, &env, ListenerName::Internal, &mut addresses).await?;
-        let monitoring = bind(&config, &env, ListenerName::Http, &mut addresses).await?;
+        let client = bind(&config, &env, Endpoint::Client, &mut addresses).await?;
+        let internal = bind(&config, &env, Endpoint::Internal, &mut addresses).await?;
+        let monitoring = bind(&config, &env, Endpoint::Http, &mut addresses).await?;
         let mut optional = bind_optional(&config, &env, &mut addresses).await?;
         optional.extend(bind_networks(&config, &env).await?);
 
@@ -283,10 +279,10 @@ impl Drop for Broker {
 async fn bind(
     config: &Config,
     env: &Environment,
-    name: ListenerName,
+    name: Endpoint,
     addresses: &mut BTreeMap<&'static str, ListenerAddress>,
 ) -> Result<Box<dyn Listener>, StartError> {
-    let listener = config.listener(name);
+    let listener = config.addresses_of(&name.into()).expect("the caller binds listeners that are on");
     let failed = |source| StartError::Bind { name, address: listener.bind.clone(), source };
     let bound = env.network.bind(name, &listener.bind).await.map_err(failed)?;
     let address = ListenerAddress::of(&*bound, &listener.bind, config.advertised(name));
@@ -296,25 +292,22 @@ async fn bind(
 
 /// Binds the optional listeners that are on, and adds their addresses to `addresses`.
 async fn bind_optional(
-    config: &Settings,
+    config: &Config,
     env: &Environment,
     addresses: &mut BTreeMap<&'static str, ListenerAddress>,
 ) -> Result<Vec<(ListenerId, Box<dyn Listener>)>, StartError> {
     let mut listeners = Vec::new();
     for (endpoint, listener) in config.optional_listeners() {
-        let Some(ListenerConfig { bind, advertised }) = listener else { continue };
-        let failed = |source| StartError::BindOptional { endpoint, address: bind.clone(), source };
-        let bound = env.network.bind_optional(endpoint, &bind).await.map_err(failed)?;
-        let address = ListenerAddress::of(&*bound, &bind, advertised.as_ref());
-        addresses.insert(endpoint.as_str(), address.map_err(failed)?);
-        listeners.push((endpoint.into(), bound));
+        if listener.is_some() {
+ listeners.push((endpoint.into(), bind(config, env, endpoint, addresses).await?));
+}
     }
     Ok(listeners)
 }
 
 /// Binds the listeners of the named networks.
 async fn bind_networks(
-    config: &Settings,
+    config: &Config,
     env: &Environment,
 ) -> Result<Vec<(ListenerId, Box<dyn Listener>)>, StartError> {
     let mut listeners = Vec::new();
@@ -326,7 +319,7 @@ async fn bind_networks(
         };
         listeners.push((
             id.clone(),
-            env.network.bind_optional(id.endpoint, bind).await.map_err(failed)?,
+            env.network.bind(id.endpoint, bind).await.map_err(failed)?,
         ));
     }
     Ok(listeners)

@@ -120,7 +120,6 @@ mod cluster;
 mod connect_failure;
 mod consumer;
 mod credentials;
-mod deprecated;
 mod environment;
 mod error;
 #[cfg(feature = "events")]
@@ -151,15 +150,11 @@ pub use admin::Admin;
 pub use client::{Client, ClientBuilder};
 pub use cluster::ConnectionStats;
 pub use connect_failure::ConnectFailure;
-#[expect(deprecated, reason = "re-exports the former trait")]
-pub use consumer::RebalanceListener;
 pub use consumer::{
     AssignmentListener, CommitError, ConsumeError, Consumer, ConsumerBuilder, ConsumerHandle,
-    ConsumerRecord, ListenerFuture, PartitionLag, PartitionStream, PartitionStreams, StartPolicy,
+    ConsumerRecord, PartitionLag, PartitionStream, PartitionStreams, StartPolicy,
 };
 pub use credentials::{Credentials, Token};
-#[expect(deprecated, reason = "re-exports a former name")]
-pub use deprecated::Listening;
 pub use environment::{
     BoxedIo, Clock, Connector, Dial, Entropy, Environment, Io, SystemClock, TcpConnector,
 };

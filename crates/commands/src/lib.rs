@@ -42,7 +42,6 @@ pub mod args;
 mod certificates;
 mod commands;
 mod connection;
-mod deprecated;
 mod help;
 mod lab;
 #[cfg(test)]

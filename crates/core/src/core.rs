@@ -19,7 +19,7 @@ use crate::bootstrap::handshake::Handshake;
 use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::cluster::Phase;
-use crate::config::{AuthorizationMode, Config, KafkaConfig, Settings};
+use crate::config::{AuthorizationMode, Config, KafkaConfig};
 use crate::controller::replacement::Replacements;
 use crate::counters::Counters;
 use crate::environment::Environment;
@@ -39,17 +39,14 @@ use crate::schemas::ParsedSchemas;
 use crate::security::Security;
 use crate::tiering::{TieringRuntime, upload_redriven};
 use crate::transactions::coordinator::Completions;
-use crate::{
-    ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls,
-    limits, metrics,
-};
+use crate::{ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls, limits, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 ///
 /// The state of each feature is [`Opaque`], which keeps the build short.
 #[derive(Debug)]
 pub struct Core {
-    pub(crate) config: Settings,
+    pub(crate) config: Config,
     pub(crate) env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) security: Opaque<Security>,
@@ -122,7 +119,7 @@ pub struct Core {
 
 impl Core {
     pub(crate) fn new(
-        config: Settings,
+        config: Config,
         env: Environment,
         identity: Option<Identity>,
         authorizer: Arc<dyn Authorizer>,
@@ -205,7 +202,6 @@ impl Core {
     }
 
     /// The broker's id.
-    #[doc(hidden)]
     pub fn broker_id(&self) -> tidelog_types::BrokerId {
         self.config.broker()
     }
@@ -215,7 +211,6 @@ impl Core {
     ///
     /// # Errors
     /// `INCONSISTENT_CLUSTER_ID`. The caller is not authenticated, so the message has no id.
-    #[doc(hidden)]
     pub fn check_cluster_id(&self, expected: &[u8]) -> Result<(), Error> {
         let running = self.running();
         let stored = self.identity.as_ref().filter(|identity| !identity.forming);
@@ -297,18 +292,10 @@ impl Core {
 
     /// The effective configuration.
     pub const fn config(&self) -> &Config {
-        &self.config.config
+        &self.config
     }
 
-    /// The effective configuration of the Kafka listener.
-    pub const fn kafka_config(&self) -> &KafkaConfig {
-        &self.config.kafka
-    }
 
-    /// `listener.amqp.consumer_timeout`, if it is set.
-    pub fn amqp_consumer_timeout(&self) -> Option<std::time::Duration> {
-        self.config.amqp_consumer_timeout.map(|timeout| timeout.0)
-    }
 
     /// Whether the console answers requests for `host`, a name or an address without a port.
     ///
@@ -318,7 +305,7 @@ impl Core {
         let settings = &self.config;
         let bound = settings.console.bind.as_ref().map(|bind| bind.host.as_str());
         let mut names =
-            [Some("localhost"), bound, settings.console_host.as_deref()].into_iter().flatten();
+            [Some("localhost"), bound, settings.console.host.as_deref()].into_iter().flatten();
         (self.authorization() == AuthorizationMode::Enforce && !settings.security.anonymous_clients)
             || host.parse::<std::net::IpAddr>().is_ok()
             || names.any(|name| name.eq_ignore_ascii_case(host))

@@ -4,34 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-/// One of the listeners that every broker has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ListenerName {
-    /// gRPC for clients.
-    Client,
-    /// gRPC between brokers.
-    Internal,
-    /// HTTP for monitoring.
-    Http,
-}
 
-impl ListenerName {
-    /// The name, as in the configuration and in the broker registry.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Client => "client",
-            Self::Internal => "internal",
-            Self::Http => "http",
-        }
-    }
-}
 
-impl fmt::Display for ListenerName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
 
 /// Any listener of a broker, including those that are off by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -71,9 +45,9 @@ impl Endpoint {
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Client => ListenerName::Client.as_str(),
-            Self::Internal => ListenerName::Internal.as_str(),
-            Self::Http => ListenerName::Http.as_str(),
+            Self::Client => "client",
+            Self::Internal => "internal",
+            Self::Http => "http",
             Self::Kafka => "kafka",
             Self::Amqp => "amqp",
             Self::Sqs => "sqs",
@@ -83,15 +57,6 @@ impl Endpoint {
     }
 }
 
-impl From<ListenerName> for Endpoint {
-    fn from(name: ListenerName) -> Self {
-        match name {
-            ListenerName::Client => Self::Client,
-            ListenerName::Internal => Self::Internal,
-            ListenerName::Http => Self::Http,
-        }
-    }
-}
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -135,9 +135,9 @@ mod transactions;
 
 pub use bootstrap::DataDir;
 pub use cluster::log_names::WithTopicNames;
-pub use config::{Config, Settings};
+pub use config::{Config};
 pub use counters::GaugeGuard;
-pub use endpoint::{Endpoint, ListenerId, ListenerName};
+pub use endpoint::{Endpoint, ListenerId};
 pub use environment::{Environment, LogFilter, software};
 pub use fetch::lookup::{Found, Lookup};
 pub use fetch::reader::{Fetched, READ_BYTES_MIN, Reader, Start};
@@ -147,7 +147,6 @@ pub use groups::kafka as kafka_groups;
 pub use identity::{Identity, IdentityError};
 pub use limits::budget::{Budget, Reservation};
 pub use limits::client_memory::{ClientMemory, FrameMemory};
-#[doc(hidden)]
 pub use limits::fair::{Account, Pool};
 pub use limits::{Limit, LimitLog};
 pub use maps::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
@@ -157,10 +156,7 @@ pub use metrics::requests::RequestCounters;
 pub use network::{BoundNetwork, Listener, Network, TcpNetwork};
 pub use partition::{Ack, AppendError, RecordError};
 pub use produce::{Appender, InTransaction};
-#[expect(deprecated, reason = "a released name")]
-pub use request::exhausted;
 pub use request::{PartitionRef, invalid, isolation, size, time};
-#[doc(hidden)]
 pub use security::Probation;
 pub use security::calls::PasswordChange;
 pub use security::{Authenticator, ScramExchange, Transport};
@@ -173,12 +169,9 @@ pub use tidelog_raft::{BoxedIo, REPLICA_CLOSED};
 pub use tidelog_state::metadata::Software;
 pub use tiering::probe_remote;
 pub use tls::{Negotiated, PeerCertificate, Tls, TlsListener};
-pub use topics::metadata::layout::{
-    BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef,
-};
+pub use topics::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};
 pub use transactions::coordinator::Enlistment;
 pub use transactions::kafka::TransactionRef;
 
 pub use self::core::Core;
-#[doc(hidden)]
 pub use tidelog_state::partition::FirstSequence;

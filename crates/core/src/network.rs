@@ -11,26 +11,17 @@ use tidelog_types::sync::MutexExt;
 use tokio::net::TcpListener;
 
 use crate::config::HostPort;
-use crate::endpoint::{Endpoint, ListenerName};
+use crate::endpoint::{Endpoint};
 
 /// Creates listeners.
 pub trait Network: Send + Sync + fmt::Debug + 'static {
     /// Listens at `address`.
     fn bind<'a>(
         &'a self,
-        name: ListenerName,
+        name: Endpoint,
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 
-    /// Listens at `address` for a protocol that is off by default, such as Kafka's. The default
-    /// implementation binds the address in the same way as the client listener's.
-    fn bind_optional<'a>(
-        &'a self,
-        _endpoint: Endpoint,
-        address: &'a HostPort,
-    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        self.bind(ListenerName::Client, address)
-    }
 
     /// An object store that replaces the one at `remote.url`, for a simulation.
     fn object_store(&self) -> Option<std::sync::Arc<dyn tidelog_remote::Store>> {
@@ -62,7 +53,7 @@ pub struct TcpNetwork;
 impl Network for TcpNetwork {
     fn bind<'a>(
         &'a self,
-        _name: ListenerName,
+        _name: Endpoint,
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
@@ -90,15 +81,15 @@ impl Listener for TcpListener {
     }
 }
 
-/// Listeners that are already bound, for tests that let the system choose ports. Optional
+/// Listeners that are already bound, for tests that let the system choose ports. Any other
 /// listeners are bound when the broker starts.
 #[derive(Default)]
-pub struct BoundNetwork(Mutex<HashMap<ListenerName, Box<dyn Listener>>>);
+pub struct BoundNetwork(Mutex<HashMap<Endpoint, Box<dyn Listener>>>);
 
 impl BoundNetwork {
     /// The three listeners of one broker.
     #[must_use]
-    pub fn new(listeners: HashMap<ListenerName, Box<dyn Listener>>) -> Self {
+    pub fn new(listeners: HashMap<Endpoint, Box<dyn Listener>>) -> Self {
         Self(Mutex::new(listeners))
     }
 }
@@ -112,19 +103,13 @@ impl fmt::Debug for BoundNetwork {
 impl Network for BoundNetwork {
     fn bind<'a>(
         &'a self,
-        name: ListenerName,
-        _address: &'a HostPort,
-    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        let listener = self.0.locked().remove(&name);
-        let taken = || io::Error::new(io::ErrorKind::AddrInUse, "listener is already in use");
-        Box::pin(std::future::ready(listener.ok_or_else(taken)))
-    }
-
-    fn bind_optional<'a>(
-        &'a self,
-        _endpoint: Endpoint,
+        name: Endpoint,
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
-        TcpNetwork.bind(ListenerName::Client, address)
+        match self.0.locked().remove(&name) {
+            Some(listener) => Box::pin(std::future::ready(Ok(listener))),
+            None => TcpNetwork.bind(name, address),
+        }
     }
+
 }

@@ -27,12 +27,6 @@ impl<'a> PartitionRef<'a> {
     }
 }
 
-/// A `ResourceExhausted` error, which asks the client to retry later.
-#[deprecated(note = "use `LimitLog::refuse`, which also reports the limit")]
-#[must_use]
-pub fn exhausted(message: &str) -> Error {
-    Error::new(ErrorCode::ResourceExhausted, message).with_retry_after(limits::RETRY_AFTER)
-}
 
 /// Converts the `timeout_ms` of an admin request into a deadline.
 pub(crate) fn admin_deadline(timeout_ms: u32) -> Result<Instant, Error> {

@@ -133,14 +133,12 @@ impl Session {
     }
 
     /// The memory that is charged to the caller's connection, or without one, to the broker.
-    #[doc(hidden)]
     #[must_use]
     pub fn client_memory(&self) -> &Arc<ClientMemory> {
         self.connection.as_ref().map_or(self.core.client_memory(), |it| it.memory())
     }
 
     /// The account of [`Self::client_memory`].
-    #[doc(hidden)]
     #[must_use]
     pub fn account(&self) -> &Arc<Account> {
         self.client_memory().account()

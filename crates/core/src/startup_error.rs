@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use tidelog_log::disk::LockError;
 
 use crate::config::{ConfigError, HostPort};
-use crate::endpoint::{Endpoint, ListenerId, ListenerName};
+use crate::endpoint::{Endpoint, ListenerId};
 use crate::identity::IdentityError;
 
 /// Why a broker failed to start. Each message is one line that says what to do.
@@ -37,17 +37,7 @@ pub enum StartError {
     #[error("listener.{name}.bind = {address} cannot be used: {source}")]
     Bind {
         /// The listener.
-        name: ListenerName,
-        /// Its address.
-        address: HostPort,
-        /// The operating system's error.
-        source: io::Error,
-    },
-    /// A listener that is off by default cannot bind its address.
-    #[error("listener.{endpoint}.bind = {address} cannot be used: {source}")]
-    BindOptional {
-        /// The listener.
-        endpoint: Endpoint,
+        name: Endpoint,
         /// Its address.
         address: HostPort,
         /// The operating system's error.

@@ -19,21 +19,12 @@ pub trait Call: Message {
     type Response: Message;
 }
 
-/// Declares the APIs: first those of [`Request`], and then those that only [`AnyRequest`] has.
+/// Declares the APIs, their messages, and [`Request`].
 macro_rules! apis {
-    ({ $($original:tt)* } { $($added:tt)* }) => {
-        keys! { $($original)* $($added)* }
-        original_requests! { $($original)* }
-        added_requests! { $($added)* }
-    };
-}
-
-macro_rules! keys {
     ($($api:ident = $number:literal, $versions:expr, flexible $flexible:expr,
         $request:ident -> $response:ident;)*) => {
         /// An API that Tidelog serves.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
         #[allow(missing_docs, reason = "the variants have Kafka's names")]
         pub enum ApiKey {
             $($api,)*
@@ -41,18 +32,7 @@ macro_rules! keys {
 
         impl ApiKey {
             /// All APIs, by ascending key.
-            pub const ALL: &'static [Self] = &{
-                let mut all = [$(Self::$api,)*];
-                let (mut sorted, mut number) = (0, 0);
-                while sorted < all.len() {
-                    if let Some(api) = Self::from_number(number) {
-                        all[sorted] = api;
-                        sorted += 1;
-                    }
-                    number += 1;
-                }
-                all
-            };
+            pub const ALL: &'static [Self] = &[$(Self::$api,)*];
 
             /// The key on the wire.
             #[must_use]
@@ -99,14 +79,8 @@ macro_rules! keys {
         impl Call for messages::$request {
             type Response = messages::$response;
         })*
-    };
-}
 
-macro_rules! original_requests {
-    ($($api:ident = $number:literal, $versions:expr, flexible $flexible:expr,
-        $request:ident -> $response:ident;)*) => {
-        /// The body of a request to one of the APIs that this crate was first released with.
-        /// Programs match the enum exhaustively, so later APIs are variants of [`AnyRequest`].
+        /// The body of a request.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[allow(missing_docs, reason = "the variants have Kafka's names")]
         pub enum Request {
@@ -120,48 +94,9 @@ macro_rules! original_requests {
                 match self { $(Self::$api(_) => ApiKey::$api,)* }
             }
 
-            fn read(api: ApiKey, from: &mut Decoder) -> Result<Self, DecodeError> {
-                match api {
-                    $(ApiKey::$api => Wire::read(from).map(Self::$api),)*
-                    _ => unreachable!("`AnyRequest` reads {api} itself"),
-                }
-            }
-        }
-    };
-}
-
-macro_rules! added_requests {
-    ($($api:ident = $number:literal, $versions:expr, flexible $flexible:expr,
-        $request:ident -> $response:ident;)*) => {
-        /// The body of any request.
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
-        #[allow(missing_docs, reason = "the variants have Kafka's names")]
-        pub enum AnyRequest {
-            /// A request to one of the APIs that this crate was first released with.
-            Original(Request),
-            $($api(messages::$request),)*
-            /// An `ApiVersions` request that names a cluster or a broker.
-            #[doc(hidden)]
-            AddressedApiVersions(messages::AddressedApiVersionsRequest),
-        }
-
-        impl AnyRequest {
-            /// The request's API.
-            #[must_use]
-            pub const fn api(&self) -> ApiKey {
-                match self {
-                    Self::Original(request) => request.api(),
-                    $(Self::$api(_) => ApiKey::$api,)*
-                    Self::AddressedApiVersions(_) => ApiKey::ApiVersions,
-                }
-            }
-
             pub(crate) fn read(api: ApiKey, from: &mut Decoder) -> Result<Self, DecodeError> {
                 match api {
-                    ApiKey::ApiVersions => Wire::read(from).map(messages::api_versions::classify),
                     $(ApiKey::$api => Wire::read(from).map(Self::$api),)*
-                    _ => Request::read(api, from).map(Self::Original),
                 }
             }
         }
@@ -173,7 +108,7 @@ const NEVER: i16 = i16::MAX;
 
 // The oldest versions are those of Kafka 3.9, unless they need the old record format or offsets in
 // ZooKeeper. Kafka 4 has removed some of them (KIP-896), but programs that come from Kafka 3 send them.
-apis! {{
+apis! {
     Produce = 0, 3..=13, flexible 9, ProduceRequest -> ProduceResponse;
     Fetch = 1, 4..=17, flexible 12, FetchRequest -> FetchResponse;
     ListOffsets = 2, 0..=9, flexible 6, ListOffsetsRequest -> ListOffsetsResponse;
@@ -236,6 +171,10 @@ apis! {{
         ConsumerGroupHeartbeatRequest -> ConsumerGroupHeartbeatResponse;
     ConsumerGroupDescribe = 69, 0..=1, flexible 0,
         ConsumerGroupDescribeRequest -> ConsumerGroupDescribeResponse;
+    ListConfigResources = 74, 0..=1, flexible 0,
+        ListConfigResourcesRequest -> ListConfigResourcesResponse;
+    DescribeTopicPartitions = 75, 0..=0, flexible 0,
+        DescribeTopicPartitionsRequest -> DescribeTopicPartitionsResponse;
     ShareGroupHeartbeat = 76, 1..=1, flexible 0,
         ShareGroupHeartbeatRequest -> ShareGroupHeartbeatResponse;
     ShareGroupDescribe = 77, 1..=1, flexible 0,
@@ -250,13 +189,7 @@ apis! {{
         AlterShareGroupOffsetsRequest -> AlterShareGroupOffsetsResponse;
     DeleteShareGroupOffsets = 92, 0..=0, flexible 0,
         DeleteShareGroupOffsetsRequest -> DeleteShareGroupOffsetsResponse;
-} {
-    // Add new APIs at the end, so that the variants of `ApiKey` keep their discriminants.
-    ListConfigResources = 74, 0..=1, flexible 0,
-        ListConfigResourcesRequest -> ListConfigResourcesResponse;
-    DescribeTopicPartitions = 75, 0..=0, flexible 0,
-        DescribeTopicPartitionsRequest -> DescribeTopicPartitionsResponse;
-}}
+}
 
 impl ApiKey {
     /// The versions that an `ApiVersions` response lists for this API. For `Produce`, the range

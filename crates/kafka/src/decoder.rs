@@ -15,7 +15,6 @@ const ELEMENT_BYTES: usize = 512;
 
 /// Why a message is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// A field extends beyond the frame.
     #[error("a field needs {needed} bytes, but the frame has {left} left")]

@@ -5,11 +5,10 @@ use bytes::Bytes;
 use crate::decoder::{DecodeError, Decoder, ELEMENTS_MAX};
 use crate::encoder::{Encoder, Frame};
 use crate::wire::Wire;
-use crate::{AnyRequest, ApiKey, Call, Message, Request};
+use crate::{ApiKey, Call, Message, Request};
 
 /// The header of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Header {
     /// The version of the API.
     pub version: i16,
@@ -21,19 +20,17 @@ pub struct Header {
 
 /// A decoded request.
 #[derive(Debug)]
-#[non_exhaustive]
-pub struct Decoded<R = Request> {
+pub struct Decoded {
     /// The header.
     pub header: Header,
     /// The body.
-    pub request: R,
+    pub request: Request,
     /// An estimate of the memory that serving the request needs, apart from its frame, in bytes.
     pub memory: usize,
 }
 
 /// Why a frame is not a request that the broker can serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum RequestError {
     /// The header is malformed.
     #[error("malformed request header: {0}")]
@@ -64,27 +61,13 @@ pub enum RequestError {
     },
 }
 
-/// Like [`decode_any_request`], but only for the APIs that [`Request`] has.
-///
-/// # Errors
-/// See [`RequestError`].
-pub fn decode_request(frame: Bytes) -> Result<Decoded, RequestError> {
-    let Decoded { header, request, memory } = decode_any_request(frame)?;
-    match request {
-        AnyRequest::Original(request) => Ok(Decoded { header, request, memory }),
-        AnyRequest::AddressedApiVersions(request) => {
-            Ok(Decoded { header, request: Request::ApiVersions(request.into()), memory })
-        }
-        added => Err(RequestError::UnsupportedApi(added.api().number())),
-    }
-}
 
 /// Decodes a request from a frame without its size prefix. Like Kafka, it ignores bytes after the
 /// body, which some releases of librdkafka send.
 ///
 /// # Errors
 /// See [`RequestError`].
-pub fn decode_any_request(frame: Bytes) -> Result<Decoded<AnyRequest>, RequestError> {
+pub fn decode_request(frame: Bytes) -> Result<Decoded, RequestError> {
     let mut from = Decoder::new(frame, ELEMENTS_MAX);
     let (key, version) = (i16::read(&mut from)?, i16::read(&mut from)?);
     let correlation_id = i32::read(&mut from)?;
@@ -97,14 +80,13 @@ pub fn decode_any_request(frame: Bytes) -> Result<Decoded<AnyRequest>, RequestEr
     let client_id = Option::<String>::read(&mut from)?.unwrap_or_default();
     (from.version, from.is_flexible) = (version, api.is_flexible(version));
     from.tagged_fields(&mut |_, _| Ok(()))?;
-    let request = AnyRequest::read(api, &mut from);
+    let request = Request::read(api, &mut from);
     let request = request.map_err(|problem| RequestError::Body { api, version, problem })?;
     let header = Header { version, correlation_id, client_id };
     Ok(Decoded { header, request, memory: from.memory() })
 }
 
 /// The client id in the header of a request, also of one that cannot be decoded.
-#[doc(hidden)]
 #[must_use]
 pub fn client_id(frame: Bytes) -> Option<String> {
     let mut from = Decoder::new(frame, 0);

@@ -31,13 +31,12 @@ mod schema;
 mod tests;
 mod wire;
 
-pub use api::{AnyRequest, ApiKey, Call, Message, Request};
+pub use api::{ApiKey, Call, Message, Request};
 pub use decoder::{DecodeError, ELEMENTS_MAX};
 pub use encoder::Frame;
-#[doc(hidden)]
 pub use frame::client_id;
 pub use frame::{
-    Decoded, Header, RequestError, decode_any_request, decode_request, decode_response,
+    Decoded, Header, RequestError, decode_request, decode_response,
     decode_response_within, encode_bare, encode_request, encode_response,
 };
 pub use wire::{Float, Records, Uuid};

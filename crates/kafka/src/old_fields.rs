@@ -1,7 +1,4 @@
-//! The fields that only the oldest version of an API has.
-//!
-//! Programs construct the released message structs, so those cannot get these fields. Each layout
-//! here reads and writes one of them together with a field that the struct does have.
+//! The fields whose type differs in the oldest version of an API.
 
 use crate::decoder::{DecodeError, Decoder};
 use crate::encoder::Encoder;
@@ -11,47 +8,9 @@ use crate::wire::Wire;
 const DEFAULT_CONFIG: i8 = 5;
 const UNKNOWN_SOURCE: i8 = -1;
 
-/// A committed offset. In version 1 of `OffsetCommit`, a commit timestamp follows. It chose when
-/// the offset expires, and is dropped like the `retention_time_ms` that replaced it.
-pub(crate) struct CommittedOffset;
 
-impl CommittedOffset {
-    pub(crate) fn read(from: &mut Decoder) -> Result<i64, DecodeError> {
-        let offset = i64::read(from)?;
-        if from.version == 1 {
-            i64::read(from)?;
-        }
-        Ok(offset)
-    }
 
-    pub(crate) fn write(offset: &i64, to: &mut Encoder) {
-        offset.write(to);
-        if to.version == 1 {
-            (-1_i64).write(to);
-        }
-    }
-}
 
-/// The timestamp to look up. In version 0 of `ListOffsets`, the number of wanted offsets follows.
-/// It is dropped, because a response has at most one.
-pub(crate) struct WantedTimestamp;
-
-impl WantedTimestamp {
-    pub(crate) fn read(from: &mut Decoder) -> Result<i64, DecodeError> {
-        let timestamp = i64::read(from)?;
-        if from.version == 0 {
-            i32::read(from)?;
-        }
-        Ok(timestamp)
-    }
-
-    pub(crate) fn write(timestamp: &i64, to: &mut Encoder) {
-        timestamp.write(to);
-        if to.version == 0 {
-            1_i32.write(to);
-        }
-    }
-}
 
 /// The offset that was found, or -1. Version 0 of `ListOffsets` has a list of offsets instead.
 pub(crate) struct ListedOffset;

@@ -10,8 +10,7 @@ use crate::messages::{
 };
 use crate::sample::Sample;
 use crate::{
-    ApiKey, Call, DecodeError, ELEMENTS_MAX, Frame, Request, RequestError, decode_any_request,
-    decode_request, decode_response, encode_request, encode_response,
+    ApiKey, Call, DecodeError, ELEMENTS_MAX, Frame, Request, RequestError, decode_request, decode_response, encode_request, encode_response,
 };
 
 /// A sample request and response of one version of an API, without their size prefixes.
@@ -52,7 +51,7 @@ fn problem(frame: Bytes) -> DecodeError {
 #[test]
 fn every_message_decodes_to_what_was_encoded() {
     for Exchange { api, version, request, response, response_again } in ApiKey::exchanges() {
-        let decoded = decode_any_request(request).unwrap();
+        let decoded = decode_request(request).unwrap();
         assert_eq!((decoded.request.api(), decoded.header.version), (api, version));
         assert_eq!((decoded.header.correlation_id, &*decoded.header.client_id), (7, "client"));
         assert_eq!(response, response_again, "{api} {version}");
@@ -64,7 +63,7 @@ fn every_truncated_request_is_rejected() {
     for Exchange { api, version, request, .. } in ApiKey::exchanges() {
         for len in (0..request.len()).rev().step_by(7) {
             assert!(
-                decode_any_request(request.slice(..len)).is_err(),
+                decode_request(request.slice(..len)).is_err(),
                 "{api} {version}: {len} bytes"
             );
         }
@@ -121,11 +120,6 @@ fn apis_are_listed_once_each_by_ascending_key() {
     assert!(ApiKey::ALL.windows(2).all(|pair| pair[0].number() < pair[1].number()));
 }
 
-#[test]
-fn an_added_api_is_unsupported_for_the_original_decoder() {
-    let frame = body(encode_request(7, 1, "", &ListConfigResourcesRequest::default()));
-    assert_eq!(decode_request(frame).unwrap_err(), RequestError::UnsupportedApi(74));
-}
 
 #[test]
 fn tagged_create_topics_response_differs_only_in_its_tag() {

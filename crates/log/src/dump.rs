@@ -11,8 +11,6 @@ use tidelog_types::batch::Info;
 use tidelog_types::{LogIndex, RaftGroupId};
 
 use crate::checkpoint::{Checkpoint, MalformedCheckpoint};
-#[allow(deprecated, reason = "re-exports former names")]
-pub use crate::deprecated::start_point;
 use crate::disk::{self, Disk, File};
 use crate::entry::{Header, Kind};
 use crate::error::OpenError;

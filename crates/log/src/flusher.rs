@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::thread::JoinHandle;
 
-#[allow(deprecated, reason = "re-exports former names")]
-pub use crate::deprecated::Underway;
 
 /// A log or votes file that has pending writes.
 pub trait FlushJob: Send + Sync {

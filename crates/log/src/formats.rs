@@ -4,8 +4,6 @@
 //! the two apart, a file's version is trusted only if the checksum that covers it is valid. Future
 //! formats must therefore keep the magic, version and checksum at the same positions.
 
-#[allow(deprecated, reason = "re-exports former names")]
-pub use crate::deprecated::START_POINT;
 use crate::segment::Head;
 use crate::{checkpoint, journal, votes};
 

@@ -108,7 +108,6 @@
 
 pub mod cache;
 mod checkpoint;
-mod deprecated;
 pub mod disk;
 pub mod dump;
 mod entry;
@@ -129,10 +128,6 @@ mod wire;
 
 pub use cache::CacheBudget;
 pub use checkpoint::{Checkpoint, MalformedCheckpoint};
-#[allow(deprecated, reason = "re-exports former names")]
-pub use deprecated::{
-    Frontier, GroupRecord, MalformedStart, Mending, Room, SPARE_ROUNDS, StartPoint,
-};
 pub use entry::{Body, Entry, Header, Kind, NewEntry};
 pub use envelope::Part;
 pub use error::{Error, ErrorKind, OpenError};
@@ -144,7 +139,6 @@ pub use log::{
     DamagedFile, Done, Env, Generations, Listener, Log, NewLog, Opened, RECYCLE_ROUNDS, Read,
     RecordCopy, RecordRepair, Salvaged, Scrub, Scrubbed, SegmentInfo, SegmentRepair,
 };
-#[doc(hidden)]
 pub use log::{PrefixRepair, ReadAhead};
 pub use log_tail::LogTail;
 pub use segment::SegmentSlice;

@@ -123,7 +123,6 @@
 
 mod config;
 mod coordinator;
-mod deprecated;
 mod environment;
 mod follower_reads;
 mod link;
@@ -138,21 +137,17 @@ mod store;
 mod throttle;
 
 pub use coordinator::Coordinator;
-pub use deprecated::*;
 pub use environment::Environment;
 pub use environment::clock::{Clock, SystemClock};
 pub use environment::connector::{BoxedIo, Connector, Dial, Io, Lookup, TcpConnector};
-#[doc(hidden)]
 pub use environment::executor::compute;
 pub use environment::executor::{
     Executor, InlineExecutor, Job, ThreadExecutor, run as run_blocking,
 };
-#[doc(hidden)]
 pub use environment::hooks::{RecoveryEvent, SimulationHooks};
 pub use environment::ticker::Ticker;
-#[doc(hidden)]
 pub use link::decoders;
-pub use link::handshake::{PeerIdentity, handshake, handshake_with};
+pub use link::handshake::{PeerIdentity, handshake};
 pub use link::peer::PeerStatus;
 pub use link::reachability::OneWayLink;
 pub use link::server::{Introduce, RaftServer};
@@ -180,10 +175,8 @@ pub use signals::Signals;
 pub use sources::with_sources;
 pub use store::disk_space::DiskSpace;
 pub use store::group_changes::GroupChange;
-#[doc(hidden)]
 pub use store::log_store::REPLICA_CLOSED;
 pub use store::machines::Progress;
-#[doc(hidden)]
 pub use store::space_budget::NoSpace;
 pub use throttle::Throttle;
 pub use throttle::background::{BackgroundLimits, ReadPause};

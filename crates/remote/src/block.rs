@@ -20,7 +20,6 @@ const ABORTED: u8 = 1;
 
 /// Consecutive batches whose transactions have ended.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Block {
     /// The batches, with their append times.
     pub batches: Vec<SharedBatch>,

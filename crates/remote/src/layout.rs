@@ -24,7 +24,6 @@ pub struct Folder(String);
 
 /// The kinds of object that a partition has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ObjectKind {
     /// A manifest.
     Manifest,

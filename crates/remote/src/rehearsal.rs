@@ -12,7 +12,6 @@ use tidelog_state::metadata::ClusterId;
 use crate::{Error, Listing, Store};
 
 /// Keeps one cluster's objects in its own store, and reads all others from another.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct RehearsalStore {
     own: Arc<dyn Store>,

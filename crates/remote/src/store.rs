@@ -26,7 +26,6 @@ pub trait Store: Send + Sync + fmt::Debug + 'static {
 
 /// The contents of a folder, by the last parts of their names.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Listing {
     /// The objects, with their sizes.
     pub objects: Vec<(String, u64)>,
@@ -36,7 +35,6 @@ pub struct Listing {
 
 /// Why an object cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The store has failed, or has refused the request. The object may be intact.
     #[error("{0}")]

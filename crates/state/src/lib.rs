@@ -55,7 +55,6 @@ mod codec;
 mod inventory;
 
 pub mod archive;
-mod deprecated;
 pub mod group;
 pub mod metadata;
 pub mod partition;
@@ -63,5 +62,4 @@ pub mod queue;
 pub mod transaction;
 
 pub use codec::DecodeError;
-#[doc(hidden)]
 pub use codec::TaggedLayout;

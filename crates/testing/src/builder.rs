@@ -4,7 +4,7 @@ use std::io;
 
 use tempfile::TempDir;
 use tidelog_broker::config::{ByteSize, HostPort, InitialBroker, KafkaConfig};
-use tidelog_broker::{Config, Settings};
+use tidelog_broker::{Config};
 use tidelog_types::BrokerId;
 use tokio::net::TcpListener;
 
@@ -24,7 +24,7 @@ pub struct Builder {
     kafka: bool,
     configure_kafka: Vec<fn(&mut KafkaConfig)>,
     secure: bool,
-    configure_settings: Vec<fn(&mut Settings)>,
+    configure_settings: Vec<fn(&mut Config)>,
 }
 
 impl Default for Builder {
@@ -74,9 +74,8 @@ impl Builder {
         self
     }
 
-    /// Like [`Builder::configure`], but can also change the TLS and security settings. It runs
-    /// last, so it can adjust what [`Builder::secure`] has set.
-    pub fn configure_settings(mut self, change: fn(&mut Settings)) -> Self {
+    /// Like [`Builder::configure`], but runs after all other changes.
+    pub fn configure_settings(mut self, change: fn(&mut Config)) -> Self {
         self.configure_settings.push(change);
         self
     }
@@ -109,7 +108,7 @@ impl Builder {
 
 /// Returns the configuration of each broker. Thread pools and caches are small, because the brokers
 /// share one process.
-async fn configs(brokers: u32, kafka: bool, dir: &TempDir) -> io::Result<Vec<Settings>> {
+async fn configs(brokers: u32, kafka: bool, dir: &TempDir) -> io::Result<Vec<Config>> {
     let ports = free_ports(brokers as usize * LISTENERS).await?;
     let at = |id: u32, listener: usize| HostPort {
         host: "127.0.0.1".to_owned(),
@@ -117,12 +116,12 @@ async fn configs(brokers: u32, kafka: bool, dir: &TempDir) -> io::Result<Vec<Set
     };
     let initial = |id: u32| InitialBroker { id: BrokerId(id), address: at(id, 1) };
     let config = |id: u32| {
-        let mut config = Settings::from(Config {
+        let mut config = Config {
             broker_id: Some(id),
             data_dir: dir.path().join(format!("broker-{id}")),
             initial_brokers: (1..=brokers).map(initial).collect(),
             ..Config::default()
-        });
+        };
         config.listener.client.bind = at(id, 0);
         config.listener.internal.bind = at(id, 1);
         config.listener.http.bind = at(id, 2);

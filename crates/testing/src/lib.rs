@@ -60,7 +60,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tidelog_broker::Settings;
+use tidelog_broker::Config;
 use tidelog_tls::Subject;
 use tokio::time::sleep;
 
@@ -117,7 +117,7 @@ pub struct Cluster {
 /// A broker's configuration, and the broker itself while it is running.
 #[derive(Debug)]
 struct BrokerSlot {
-    config: Settings,
+    config: Config,
     running: Option<Running>,
 }
 

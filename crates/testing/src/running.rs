@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tidelog_broker::{Broker, Environment, Settings, StartError};
+use tidelog_broker::{Broker, Environment, Config, StartError};
 use tokio::runtime::{self, Runtime};
 use tokio::time::sleep;
 
@@ -29,7 +29,7 @@ pub(crate) struct Running {
 impl Running {
     /// Starts a broker on a new Tokio runtime. It may not be ready to serve requests yet when this
     /// returns.
-    pub(crate) async fn start(config: &Settings) -> Result<Self, Error> {
+    pub(crate) async fn start(config: &Config) -> Result<Self, Error> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(WORKER_THREADS)
             .thread_name(format!("broker-{}", config.broker()))
@@ -43,8 +43,7 @@ impl Running {
                 Ok(broker) => return Ok(Self { broker, runtime }),
                 Err(
                     StartError::Locked(_)
-                    | StartError::Bind { .. }
-                    | StartError::BindOptional { .. },
+                    | StartError::Bind { .. },
                 ) if start_time.elapsed() < RELEASE_TIMEOUT => {
                     sleep(RETRY_INTERVAL).await;
                 }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use tidelog_auth::token::ApiToken;
-use tidelog_broker::Settings;
+use tidelog_broker::Config;
 use tidelog_broker::config::{AuthorizationMode, ClientAuth, ListenerTls, TlsMode};
 use tidelog_tls::{Authority, BrokerName, Subject};
 
@@ -42,7 +42,7 @@ impl Secrets {
     }
 
     /// Makes a broker require TLS on all listeners, and enforce ACLs.
-    pub(crate) fn secure(&self, settings: &mut Settings) -> io::Result<()> {
+    pub(crate) fn secure(&self, settings: &mut Config) -> io::Result<()> {
         let name = BrokerName::new("test", settings.broker()).expect("broker ids start at 1");
         settings.tls.internal = listener(self.brokers.issue(Subject::Broker(&name))?);
         settings.tls.internal.client_ca = Some(self.brokers.file.clone());

@@ -85,7 +85,6 @@ impl ClientTls {
     }
 
     /// Uses the caller's own settings, and offers gRPC in the handshake.
-    #[doc(hidden)]
     #[must_use]
     pub fn from_config(mut config: Arc<ClientConfig>) -> Self {
         Arc::make_mut(&mut config).alpn_protocols = vec![ALPN_GRPC.to_vec()];
@@ -98,7 +97,6 @@ impl ClientTls {
     ///
     /// # Errors
     /// As for [`ClientTls::load`].
-    #[doc(hidden)]
     pub fn from_pem(
         ca: Option<Pem>,
         files: Option<KeyFiles>,

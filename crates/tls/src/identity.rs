@@ -28,7 +28,6 @@ impl KeyFiles {
     }
 
     /// Like [`KeyFiles::new`], for files or texts.
-    #[doc(hidden)]
     #[must_use]
     pub fn from_pem(cert: Pem, key: Pem) -> Self {
         Self { cert, key }

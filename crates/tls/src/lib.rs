@@ -47,9 +47,7 @@ pub use client::ClientTls;
 pub use error::{Error, Problem};
 pub use handshake::{ClientStream, HANDSHAKE_BYTE, ServerStream};
 pub use identity::KeyFiles;
-#[doc(hidden)]
 pub use pem::Pem;
-#[doc(hidden)]
 pub use rustls;
 pub use server::{ClientCheck, ServerTls};
 

@@ -20,7 +20,6 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) type Seen = Vec<CertificateDer<'static>>;
 
 /// A PEM file, or its text.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pem {
     /// The file, or the name under which errors mention the text.

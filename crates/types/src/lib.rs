@@ -53,7 +53,6 @@ pub mod acl;
 pub mod batch;
 #[doc(hidden)]
 pub mod canary;
-mod deprecated;
 mod disk_usage;
 mod durability;
 mod error_code;
@@ -79,8 +78,6 @@ pub mod sync;
 pub mod transaction;
 pub mod user;
 
-#[allow(deprecated, reason = "re-exports a former name")]
-pub use deprecated::GroupId;
 #[doc(hidden)]
 pub use disk_usage::DiskUsage;
 pub use durability::Durability;

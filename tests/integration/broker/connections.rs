@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::pending;
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Environment, Listener, ListenerName, Network, TcpNetwork, limits};
+use tidelog_broker::{Environment, Listener, Endpoint, Network, TcpNetwork, limits};
 use tidelog_core::BoxedIo;
 use tidelog_proto::v1::{CreateTopicsRequest, Error, ListTopicsRequest, NewTopic};
 use tidelog_types::ErrorCode;
@@ -142,12 +142,12 @@ struct Piped(Mutex<Option<mpsc::UnboundedReceiver<DuplexStream>>>);
 impl Network for Piped {
     fn bind<'a>(
         &'a self,
-        name: ListenerName,
+        name: Endpoint,
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let tcp = TcpNetwork.bind(name, address).await?;
-            if name != ListenerName::Internal {
+            if name != Endpoint::Internal {
                 return Ok(tcp);
             }
             let pipes = self.0.lock().unwrap().take().expect("it is bound once");

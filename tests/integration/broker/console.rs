@@ -1,7 +1,7 @@
 //! The console's host check. `tests/compat/console` tests its pages in a browser.
 
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Broker, Environment, Settings};
+use tidelog_broker::{Broker, Environment, Config};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cluster::Cluster;
@@ -9,9 +9,9 @@ use crate::cluster::Cluster;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_security_only_the_configured_name_is_served() {
     let mut cluster = Cluster::prepare(1).await;
-    let mut settings = Settings::from(cluster.seat(1).config.clone());
+    let mut settings = cluster.seat(1).config.clone();
     settings.console.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
-    settings.console_host = Some("console.example".to_owned());
+    settings.console.host = Some("console.example".to_owned());
     let env = Environment::system(&settings).unwrap();
     cluster.seat(1).broker = Some(Broker::builder(settings, env).start().await.unwrap());
     cluster.ready().await;

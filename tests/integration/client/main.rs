@@ -3,7 +3,6 @@
 mod admin;
 mod connect;
 mod consumer;
-mod deprecated;
 mod fake;
 mod groups;
 mod measure;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tempfile::TempDir;
+use tidelog_state::partition::FirstSequence;
 use tidelog_log::sim::{CrashPlan, SimDisk};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_server::RaftServiceServer;
@@ -493,6 +494,7 @@ impl Cluster {
                 n.wrapping_mul(0x9e37_79b9_7f4a_7c15)
             }),
             connector: Arc::new(dialer),
+hooks: None,
             boot: world.boot.clone(),
         };
         let mut config = NodeConfig::new(id, self.id(), data);
@@ -730,7 +732,7 @@ impl Cluster {
         let last = |id| self.partition(id).raft_status().last;
         let (before, batch) = (last(leader), batch(sequence, &[format!("record {sequence}")]));
         let info = Info::read(&batch).unwrap();
-        let pending = self.partition(leader).enqueue(batch, info, ()).unwrap();
+        let pending = self.partition(leader).enqueue(batch, info, FirstSequence::Zero, ()).unwrap();
         until("the entry is in the leader's log", || last(leader) > before).await;
         pending
     }

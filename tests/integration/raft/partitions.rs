@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tidelog_state::partition::FirstSequence;
 use tidelog_raft::{Clock, Configs, PartitionConfig, SystemClock};
 use tidelog_types::{NodeId, Offset, RaftGroupId};
 use tokio::time::{Instant, sleep, timeout};
@@ -136,7 +137,7 @@ async fn a_reservation_is_released_after_the_write_even_if_the_caller_is_gone() 
     let batch = crate::cluster::batch(0, &[text(0)]);
     let info = tidelog_types::batch::Info::read(&batch).unwrap();
     let room = Arc::new(());
-    let pending = partition.enqueue(batch, info, Arc::clone(&room)).unwrap();
+    let pending = partition.enqueue(batch, info, FirstSequence::Zero, Arc::clone(&room)).unwrap();
     until("the room is free", || Arc::strong_count(&room) == 1).await;
     assert_eq!(pending.await.unwrap().base_offset, Offset(0));
 }
@@ -180,7 +181,7 @@ async fn batches_whose_record_counts_overflow_an_entry_do_not_stop_the_replica()
     let claims = bytes::Bytes::from(claims);
     let info = tidelog_types::batch::Info::read(&claims).unwrap();
     let pending: Vec<_> =
-        (0..40).map(|_| partition.enqueue(claims.clone(), info, ()).unwrap()).collect();
+        (0..40).map(|_| partition.enqueue(claims.clone(), info, FirstSequence::Zero, ()).unwrap()).collect();
     for (n, outcome) in (0..).zip(pending) {
         let appended = timeout(TIMEOUT, outcome).await.expect("it is answered").unwrap();
         assert_eq!(appended.base_offset, Offset(n * i32::MAX as u64));
@@ -252,7 +253,7 @@ async fn queued_batches_are_rejected_when_the_quorum_is_lost() {
     for sequence in 1..40 {
         let batch = crate::cluster::batch(sequence, std::slice::from_ref(&big));
         let info = tidelog_types::batch::Info::read(&batch).unwrap();
-        pending.push(partition.enqueue(batch, info, ()).unwrap());
+        pending.push(partition.enqueue(batch, info, FirstSequence::Zero, ()).unwrap());
     }
     let queued = pending.split_off(20);
     for outcome in queued {

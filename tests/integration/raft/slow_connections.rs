@@ -28,5 +28,5 @@ async fn nodes_connect_although_that_takes_longer_than_the_failure_timeout() {
         feature_level: None,
     };
     let address = cluster.address(cluster.leader().await).replace("http://", "");
-    handshake(&dialer, &address, &me).await.unwrap();
+    handshake(&dialer, &address, None, &me).await.unwrap();
 }

@@ -133,13 +133,10 @@ type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl RaftService for Follower {
-    type ExchangeStream = Replies<ExchangeResponse>;
-    type ReadLogStream = Replies<v1::ReadLogResponse>;
-
     async fn exchange(
         &self,
         request: Request<Streaming<ExchangeRequest>>,
-    ) -> Result<Response<Self::ExchangeStream>, Status> {
+    ) -> Result<Response<Replies<ExchangeResponse>>, Status> {
         let (follower, mut messages) = (self.clone(), request.into_inner());
         let (responses, outgoing) = mpsc::unbounded_channel();
         tokio::spawn(async move {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use tidelog_state::partition::FirstSequence;
 use tidelog_raft::{Bootstrap, Partition, PartitionConfig, PendingAppend, ReadPause};
 use tidelog_types::batch::Info;
 use tidelog_types::{NodeId, Offset, PartitionId, RaftGroupId};
@@ -23,7 +24,7 @@ fn heavy() -> [String; 1] {
 
 fn enqueue(partition: &Partition, sequence: i32, records: &[String]) -> PendingAppend {
     let batch = batch(sequence, records);
-    partition.enqueue(batch.clone(), Info::read(&batch).unwrap(), ()).unwrap()
+    partition.enqueue(batch.clone(), Info::read(&batch).unwrap(), FirstSequence::Zero, ()).unwrap()
 }
 
 fn entries(partition: &Partition) -> u64 {
@@ -84,7 +85,7 @@ async fn disk_reads_are_throttled_during_foreground_writes() {
     let stored = cluster.partition(cluster.leader().await);
     let read = async || {
         let mut pause = ReadPause::default();
-        let read = stored.read_throttled(&mut pause, Offset::ZERO, 1 << 20).await.unwrap();
+        let read = stored.read_shared(&mut pause, Offset::ZERO, 1 << 20).await.unwrap();
         (read.batches.len(), pause != ReadPause::default())
     };
     assert_eq!(read().await, (3, false));

@@ -111,12 +111,6 @@ fn metadata_replies() {
 fn metadata_snapshot() {
     let mut machine = metadata::Machine::new();
     apply_all(&mut machine).for_each(drop);
-    for topic in machine.topics() {
-        assert_eq!(metadata::Topic::decode(&topic.encode()).as_ref(), Ok(topic));
-    }
-    for broker in machine.brokers() {
-        assert_eq!(metadata::Broker::decode(&broker.encode()).as_ref(), Ok(broker));
-    }
     let bytes = machine.encode();
     assert_eq!(metadata::Machine::decode(&bytes), Ok(machine));
     check("bytes/metadata_snapshot_v3.hex", &hex(&bytes));

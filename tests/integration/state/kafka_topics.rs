@@ -121,9 +121,8 @@ fn a_snapshot_has_the_new_version_only_while_a_config_needs_it() {
         for (key, value) in KAFKA_ONLY {
             apply(&mut machine, &set(scope, key, Some(value))).unwrap();
             assert_eq!(effective(&machine, key).0, value);
-            let (mut bytes, topic) = (machine.encode(), machine.topic(ORDERS).unwrap());
+            let mut bytes = machine.encode();
             assert_eq!((bytes[0], Machine::decode(&bytes).as_ref()), (5, Ok(&machine)), "{key}");
-            assert_eq!(Topic::decode(&topic.encode()).as_ref(), Ok(topic));
             bytes[0] = 4;
             assert!(Machine::decode(&bytes).is_err(), "version 4 cannot hold {key}");
             apply(&mut machine, &set(scope, key, None)).unwrap();

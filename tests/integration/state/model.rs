@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::env;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use tidelog_state::partition::FirstSequence;
 use tidelog_state::partition::{
     BatchOutcome, BatchResult, Decision, Event, Machine, Outcome, Sequencer, Settlement, State,
     Ticket,
@@ -189,7 +190,7 @@ impl World {
         let info = self.info(name);
         let now = self.now;
         let Some(sequencer) = &mut self.sequencer else { return };
-        match sequencer.offer(&info, now) {
+        match sequencer.offer(&info, FirstSequence::Zero, now) {
             Decision::Append { ticket } => {
                 self.open.push(name);
                 self.tickets.entry(ticket).or_default().insert(name);

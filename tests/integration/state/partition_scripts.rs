@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use tidelog_state::partition::FirstSequence;
 use tidelog_state::partition::{
     BatchOutcome, BatchResult, Command, Decision, Event, Machine, Outcome, Sequencer, Settlement,
 };
@@ -85,7 +86,7 @@ impl Runner {
             }
             "offer" => {
                 let batch = parse(words[1]).unwrap();
-                let decision = self.sequencer().offer(&batch, now);
+                let decision = self.sequencer().offer(&batch, FirstSequence::Zero, now);
                 if matches!(decision, Decision::Append { .. }) {
                     self.open.push(batch);
                 }

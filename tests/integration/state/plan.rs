@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tidelog_state::metadata::plan::{
+    Facts, Proposal, plan_evacuation, plan_rebalance, plan_replication_factor,
+};
 use tidelog_state::metadata::{
-    BrokerSpec, ClusterId, Command, LeaderReport, Machine, Partition, Plan, PlanInputs,
-    RebuildForecast, Rejection, change_replication_factor, evacuate, forecast_rebuild, rebalance,
-    widen,
+    BrokerSpec, ClusterId, Command, LeaderReport, Machine, Partition, RebuildForecast, Rejection,
+    forecast_rebuild,
 };
 use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, Incarnation, LogIndex, LogPosition, RaftGroupId, Term,
@@ -66,14 +68,21 @@ fn all(machine: &Machine) -> BTreeSet<BrokerId> {
     machine.brokers().map(|broker| broker.id).collect()
 }
 
-fn plan(
-    machine: &Machine,
-    bytes: &BTreeMap<RaftGroupId, u64>,
-    plan: impl FnOnce(&Machine, PlanInputs<'_>) -> Plan,
-) -> Machine {
-    let takers = all(machine);
-    let Plan { moves, loads } =
-        plan(machine, PlanInputs { takers: &takers, bytes, moves_max: 1_000 });
+fn facts(live: &BTreeSet<BrokerId>, bytes: &BTreeMap<RaftGroupId, u64>) -> Facts {
+    Facts { live: live.clone(), takers: live.clone(), bytes: bytes.clone(), ..Facts::default() }
+}
+
+fn rebalance(machine: &Machine, bytes: &BTreeMap<RaftGroupId, u64>) -> Proposal {
+    plan_rebalance(machine, &facts(&all(machine), bytes), 1_000)
+}
+
+fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>) -> Proposal {
+    plan_evacuation(machine, &Facts { written_off: from.clone(), ..facts(live, &BTreeMap::new()) })
+}
+
+/// Applies the moves, and checks that the proposal has predicted each broker's replicas.
+fn apply(machine: &Machine, Proposal { moves, loads, .. }: Proposal) -> Machine {
+    let moves = moves.into_iter().map(|planned| planned.to).collect();
     let mut after = machine.clone();
     let at = after.applied().unwrap();
     let at = LogPosition { index: at.index.next(), ..at };
@@ -84,11 +93,6 @@ fn plan(
     after
 }
 
-/// The number of partitions that a further rebalance would move.
-fn next_moves(machine: &Machine, bytes: &BTreeMap<RaftGroupId, u64>) -> usize {
-    let takers = all(machine);
-    rebalance(machine, PlanInputs { takers: &takers, bytes, moves_max: 1_000 }).moves.len()
-}
 
 fn counts(machine: &Machine, of: impl Fn(&[BrokerId]) -> Vec<BrokerId>) -> Vec<u64> {
     let mut counts: BTreeMap<BrokerId, u64> = all(machine).into_iter().map(|id| (id, 0)).collect();
@@ -107,7 +111,7 @@ fn spread(counts: &[u64]) -> u64 {
 #[test]
 fn new_brokers_get_their_share_and_little_moves() {
     let before = cluster(&[None; 3], &[12, 7, 5], &[None, None]);
-    let after = plan(&before, &BTreeMap::new(), rebalance);
+    let after = apply(&before, rebalance(&before, &BTreeMap::new()));
     let held = counts(&after, <[_]>::to_vec);
     assert!(spread(&held) <= 1, "{held:?}");
     let led = counts(&after, |replicas| vec![replicas[0]]);
@@ -117,16 +121,14 @@ fn new_brokers_get_their_share_and_little_moves() {
         new.1.replicas.iter().filter(|id| !old.1.replicas.contains(id)).count() as u64
     });
     assert_eq!(moved.sum::<u64>(), held[3] + held[4]);
-    assert_eq!(next_moves(&after, &BTreeMap::new()), 0);
+    assert_eq!(rebalance(&after, &BTreeMap::new()).moves.len(), 0);
 }
 
 #[test]
 fn a_balanced_cluster_stays_as_it_is() {
     let racks = [Some("a"), Some("a"), Some("b"), Some("b"), Some("c"), Some("c")];
     for machine in [cluster(&racks, &[12], &[]), cluster(&[None; 5], &[10, 5], &[])] {
-        let takers = all(&machine);
-        let inputs = PlanInputs { takers: &takers, bytes: &BTreeMap::new(), moves_max: 1_000 };
-        assert_eq!(rebalance(&machine, inputs).moves, []);
+        assert_eq!(rebalance(&machine, &BTreeMap::new()).moves, []);
     }
 }
 
@@ -143,7 +145,7 @@ fn any_cluster_is_balanced_and_spread_across_racks() {
         let before = cluster(&brokers, &topics, &more);
         let bytes: BTreeMap<_, _> =
             before.live_partitions().map(|(group, _)| (group, dice.below(1_000) as u64)).collect();
-        let after = plan(&before, &bytes, rebalance);
+        let after = apply(&before, rebalance(&before, &bytes));
         let rack = |id: BrokerId| after.broker(id).unwrap().rack.clone();
         for (_, partition) in after.live_partitions() {
             let distinct: BTreeSet<_> = partition.replicas.iter().collect();
@@ -157,7 +159,7 @@ fn any_cluster_is_balanced_and_spread_across_racks() {
         assert!(spread(&held) <= spread(&counts(&before, <[_]>::to_vec)));
         let led = counts(&after, |replicas| vec![replicas[0]]);
         assert!(spread(&led) <= 1, "{led:?} in round {round}");
-        assert_eq!(next_moves(&after, &bytes), 0, "in round {round}");
+        assert_eq!(rebalance(&after, &bytes).moves.len(), 0, "in round {round}");
     }
 }
 
@@ -176,7 +178,7 @@ fn bytes_are_spread_where_counts_are_even() {
         }
         spread(&sums.into_values().collect::<Vec<_>>())
     };
-    let after = plan(&machine, &bytes, rebalance);
+    let after = apply(&machine, rebalance(&machine, &bytes));
     // Eighteen heavy replicas on four brokers.
     assert_eq!((on(&machine), on(&after)), (2 * 990, 990));
     assert!(spread(&counts(&after, <[_]>::to_vec)) <= 1);
@@ -187,39 +189,14 @@ fn emptied_brokers_keep_nothing_and_the_others_share_it() {
     let machine = cluster(&[None; 3], &[12, 9], &[None, None]);
     let from = BTreeSet::from([BrokerId(1), BrokerId(2)]);
     let takers: BTreeSet<_> = all(&machine).difference(&from).copied().collect();
-    let bytes = BTreeMap::new();
-    let inputs = PlanInputs { takers: &takers, bytes: &bytes, moves_max: 1_000 };
-    let after = plan(&machine, &bytes, |machine, _| evacuate(machine, &from, inputs));
+    let after = apply(&machine, evacuate(&machine, &from, &takers));
     let held = counts(&after, <[_]>::to_vec);
     assert_eq!(held, [0, 0, 21, 21, 21]);
-    // `moves_max` limits the size of the plan.
-    let few = evacuate(&machine, &from, PlanInputs { moves_max: 4, ..inputs });
-    assert_eq!(few.moves.len(), 4);
     // No broker can take the replicas.
     let takers = BTreeSet::from([BrokerId(3)]);
-    assert_eq!(evacuate(&machine, &from, PlanInputs { takers: &takers, ..inputs }).moves, []);
+    assert_eq!(evacuate(&machine, &from, &takers).moves, []);
 }
 
-#[test]
-fn a_topic_gets_more_replicas_where_there_are_brokers_for_them() {
-    let machine = cluster(&[None; 3], &[4, 3], &[None, None]);
-    let (all, bytes) = (all(&machine), BTreeMap::new());
-    let inputs = PlanInputs { takers: &all, bytes: &bytes, moves_max: 1_000 };
-    let topic = TopicId(300);
-    let widened = widen(&machine, topic, 4, inputs).moves;
-    assert_eq!(widened.len(), 4);
-    for one in &widened {
-        let before = &machine.partition(one.group).unwrap().replicas;
-        assert_eq!((one.group.topic, &one.replicas[..3]), (topic, &before[..]));
-        assert!(one.replicas[3].0 > 3, "members without partitions: {one:?}");
-    }
-    assert_eq!(widen(&machine, topic, 3, inputs).moves, []);
-    // A partition is skipped if it cannot reach the full count, or has a replica that must move.
-    assert_eq!(widen(&machine, topic, 6, inputs).moves, []);
-    let takers = ids(&[2, 3, 4, 5]);
-    let moves = widen(&machine, topic, 4, PlanInputs { takers: &takers, ..inputs }).moves;
-    assert!(moves.iter().all(|one| !one.replicas.contains(&BrokerId(1))), "{moves:?}");
-}
 
 fn ids(ids: &[u32]) -> BTreeSet<BrokerId> {
     ids.iter().map(|id| BrokerId(*id)).collect()
@@ -253,9 +230,7 @@ fn the_forecast_matches_the_plan() {
     let before = cluster(&[None; 4], &[7, 5], &[None]);
     let (from, live) = (ids(&[2]), ids(&[1, 3, 4, 5]));
     let told = forecast_rebuild(&before, &from, &live, &live);
-    let after = plan(&before, &BTreeMap::new(), |machine, inputs| {
-        evacuate(machine, &from, PlanInputs { takers: &live, ..inputs })
-    });
+    let after = apply(&before, evacuate(&before, &from, &live));
     let grown = |id: &BrokerId| {
         let held = |machine: &Machine| counts(machine, <[_]>::to_vec)[id.0 as usize - 1];
         (held(&after) - held(&before)) as u32
@@ -274,15 +249,13 @@ fn plan_factor(
     machine: &Machine,
     factor: u32,
     live: &BTreeSet<BrokerId>,
-) -> Result<Plan, Rejection> {
-    let inputs = PlanInputs { takers: live, bytes: &BTreeMap::new(), moves_max: 1 };
-    change_replication_factor(machine, machine.topic_by_name("t0").unwrap(), factor, live, inputs)
+) -> Result<Proposal, Rejection> {
+    let topic = machine.topic_by_name("t0").unwrap();
+    plan_replication_factor(machine, &facts(live, &BTreeMap::new()), topic, factor)
 }
 
 fn with_factor(machine: &Machine, factor: u32) -> Machine {
-    plan(machine, &BTreeMap::new(), |machine, _| {
-        plan_factor(machine, factor, &all(machine)).unwrap()
-    })
+    apply(machine, plan_factor(machine, factor, &all(machine)).unwrap())
 }
 
 fn replicas_of(machine: &Machine, topic: &str) -> Vec<Vec<BrokerId>> {
@@ -325,7 +298,7 @@ fn a_lower_replication_factor_removes_dead_and_joining_replicas_first() {
     let live = BTreeSet::from([1, 3, 4].map(BrokerId));
     let moves = plan_factor(&machine, 2, &live).unwrap().moves;
     assert_eq!(moves.len(), 6);
-    assert!(moves.iter().all(|one| !one.replicas.contains(&BrokerId(2))), "{moves:?}");
+    assert!(moves.iter().all(|one| !one.to.replicas.contains(&BrokerId(2))), "{moves:?}");
 
     let undone = with_factor(&with_factor(&machine, 4), 3);
     assert_eq!(replicas_of(&undone, "t0"), replicas_of(&machine, "t0"));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use tidelog_broker::config::{ByteSize, Config, HostPort, InitialBroker, Span};
-use tidelog_broker::{Broker, Settings};
+use tidelog_broker::{Broker, Config};
 use tidelog_log::sim::CrashPlan;
 use tidelog_types::BrokerId;
 use turmoil::Sim;
@@ -157,7 +157,7 @@ impl Machine {
     pub(crate) fn new(
         plan: &Plan,
         name: String,
-        config: Settings,
+        config: Config,
         sim: &mut Sim<'_>,
         storms: Storms,
         store: &SimStore,
@@ -268,7 +268,7 @@ impl Machine {
 
 /// Returns the configuration of broker `id`. Initial brokers bootstrap the cluster and the others
 /// join it. `host` names the hosts of its cluster.
-pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings {
+pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Config {
     let at = |host: &str, port| HostPort { host: host.to_owned(), port };
     let initial = |id| InitialBroker { id: BrokerId(id), address: at(&host(id), INTERNAL_PORT) };
     let mut config = Config {
@@ -304,14 +304,14 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings 
         listener.bind = at("0.0.0.0", port);
         listener.advertised = Some(at(&host(id), port));
     }
-    let mut settings = Settings::from(config);
-    settings.replacement.is_automatic = plan.replacement == Some(Approval::Automatic);
+    let mut settings = config;
+    settings.replicas.auto_replace = plan.replacement == Some(Approval::Automatic);
     // The cluster must exist before the faults begin.
-    settings.replacement.bootstrap_wait = Some(Span::ms(0));
+    settings.raft.bootstrap_wait = Some(Span::ms(0));
     // Brokers use the journal always, only while several partitions are written, or never.
     settings.journal.partitions_min = (id + plan.brokers + plan.partitions) % 3;
     if let Some(estate) = &plan.estate {
-        settings.respread.after = Span(estate.stable_for);
+        settings.replicas.respread_after = Span(estate.stable_for);
     }
     settings.mirror.sources_dir = Some(concat!(env!("CARGO_MANIFEST_DIR"), "/sources").into());
     settings.remote.url = plan.tiering.then(|| "file:///simulated".to_owned());

@@ -80,16 +80,4 @@ impl Switch {
     }
 }
 
-/// Runs blocking work inline, and gives a broker the [`HOOKS`].
-#[derive(Debug)]
-pub(crate) struct HookedExecutor;
 
-impl Executor for HookedExecutor {
-    fn run(&self, job: Job) {
-        InlineExecutor.run(job);
-    }
-
-    fn simulation_hooks(&self) -> Option<&'static dyn SimulationHooks> {
-        Some(&*HOOKS)
-    }
-}

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Listener, ListenerName, Network};
+use tidelog_broker::{Listener, Endpoint, Network};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use turmoil::net::{TcpListener, TcpStream};
@@ -76,7 +76,7 @@ impl tidelog_client::Connector for HostNetwork {
 impl Network for HostNetwork {
     fn bind<'a>(
         &'a self,
-        _name: ListenerName,
+        _name: Endpoint,
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {

@@ -7,7 +7,7 @@ use tidelog_types::Timestamp;
 
 use crate::cluster::Machine;
 use crate::dice::{GAMMA, mix};
-use crate::hooks::HookedExecutor;
+use crate::hooks::HOOKS;
 use crate::network::HostNetwork;
 
 /// The start of simulated time: 2026-01-01T00:00:00Z. The exact date does not matter.
@@ -70,7 +70,8 @@ pub(crate) fn of_broker(seed: u64, machine: &Machine) -> tidelog_broker::Environ
         node: tidelog_raft::Environment {
             disk: Arc::new(machine.disk.clone()),
             flusher: Arc::clone(&machine.flusher) as _,
-            executor: Arc::new(HookedExecutor),
+            executor: Arc::new(tidelog_raft::InlineExecutor),
+hooks: Some(&*HOOKS),
             clock: Arc::new(machine.clock.clone()),
             entropy: Arc::new(numbers(seed)),
             connector: Arc::new(machine.network.clone()),

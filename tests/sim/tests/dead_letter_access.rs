@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tidelog_broker::config::{AuthorizationMode, Config, HostPort, InitialBroker, TokenHash};
-use tidelog_broker::{Broker, Environment, Settings};
+use tidelog_broker::{Broker, Environment, Config};
 use tidelog_client::queue::{Binding, Destination, ExchangeSettings, Message, QueueChange};
 use tidelog_client::{BrokerId, Client, Credentials};
 use tidelog_types::acl::{Acl, AclOperation, Permission, ResourceType};
@@ -31,7 +31,7 @@ async fn start(data: &TempDir) -> (Broker, String) {
     config.listener.client.bind = client.clone();
     config.listener.internal.bind = internal;
     config.listener.http.bind = http;
-    let mut settings = Settings::from(config);
+    let mut settings = config;
     settings.security.authorization = AuthorizationMode::Enforce;
     settings.security.admin_token_sha256 = vec![TokenHash::of(ADMIN)];
     let env = Environment::system(&settings).unwrap();

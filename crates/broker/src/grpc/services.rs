@@ -84,14 +84,11 @@ with_unary_rpcs!(CauseService, service);
 with_unary_rpcs! {
     LogService, service
 
-    type ProduceStream = Responses<v1::ProduceResponse>;
-    type FetchStream = Responses<v1::FetchResponse>;
-
-    async fn produce(&self, _: Request<Streaming<v1::ProduceRequest>>) -> Reply<Self::ProduceStream> {
+    async fn produce(&self, _: Request<Streaming<v1::ProduceRequest>>) -> Reply<Responses<v1::ProduceResponse>> {
         unreachable!("`forwardable` routes this call past the generated service")
     }
 
-    async fn fetch(&self, _: Request<Streaming<v1::FetchRequest>>) -> Reply<Self::FetchStream> {
+    async fn fetch(&self, _: Request<Streaming<v1::FetchRequest>>) -> Reply<Responses<v1::FetchResponse>> {
         unreachable!("`forwardable` routes this call past the generated service")
     }
 }
@@ -99,12 +96,10 @@ with_unary_rpcs! {
 with_unary_rpcs! {
     GroupService, service
 
-    type SubscribeStream = Responses<v1::SubscribeResponse>;
-
     async fn subscribe(
         &self,
         request: Request<Streaming<v1::SubscribeRequest>>,
-    ) -> Reply<Self::SubscribeStream> {
+    ) -> Reply<Responses<v1::SubscribeResponse>> {
         let session = session_of(request.extensions());
         subscribe(session, request.into_inner()).await.map(Response::new)
     }
@@ -113,9 +108,7 @@ with_unary_rpcs! {
 with_unary_rpcs! {
     QueueService, service
 
-    type WorkStream = Responses<v1::WorkResponse>;
-
-    async fn work(&self, request: Request<Streaming<v1::WorkRequest>>) -> Reply<Self::WorkStream> {
+    async fn work(&self, request: Request<Streaming<v1::WorkRequest>>) -> Reply<Responses<v1::WorkResponse>> {
         let session = session_of(request.extensions());
         let (first, requests) = split_first(request.into_inner()).await?;
         let responses = session.work(first.unwrap_or_default(), requests).await?;
@@ -126,9 +119,7 @@ with_unary_rpcs! {
 with_unary_rpcs! {
     KeyService, service
 
-    type WatchStream = Responses<v1::KeyWatchResponse>;
-
-    async fn watch(&self, request: Request<v1::KeyWatchRequest>) -> Reply<Self::WatchStream> {
+    async fn watch(&self, request: Request<v1::KeyWatchRequest>) -> Reply<Responses<v1::KeyWatchResponse>> {
         let session = session_of(request.extensions());
         let responses = session.watch_keys(request.into_inner()).await?;
         Ok(Response::new(responses.map_err(Status::from).boxed()))

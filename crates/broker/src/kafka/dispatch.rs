@@ -1,7 +1,7 @@
 //! Routes each Kafka request to its handler, except those that change the connection's state.
 
-use futures_util::future::{BoxFuture, FutureExt, ready};
-use tidelog_kafka::{AnyRequest, Request, encode_response};
+use futures_util::future::{BoxFuture, FutureExt};
+use tidelog_kafka::{Request, encode_response};
 
 use super::connection::Response;
 use super::receive::Closed;
@@ -12,31 +12,6 @@ use super::{
 
 /// Returns the future that serves `request`. Nothing happens until it is polled.
 pub(super) fn handle(
-    cx: Context,
-    correlation_id: i32,
-    request: AnyRequest,
-) -> BoxFuture<'static, Result<Response, Closed>> {
-    match request {
-        AnyRequest::Original(request) => handle_original(cx, correlation_id, request),
-        AnyRequest::ListConfigResources(request) => async move {
-            let response = admin::list_config_resources(&cx, request).await;
-            Ok(encode_response(correlation_id, cx.version, &response).into())
-        }
-        .boxed(),
-        AnyRequest::DescribeTopicPartitions(request) => async move {
-            // The response cannot carry a top-level error. Close the connection instead, so that
-            // the client tries another broker.
-            let response = topic_partitions::describe(&cx, request).await;
-            let response = response.map_err(|error| Closed::Failed(error.message))?;
-            Ok(encode_response(correlation_id, cx.version, &response).into())
-        }
-        .boxed(),
-        // The test of the permissions calls every API, and so finds one without a handler.
-        other => ready(Err(Closed::Failed(format!("{} has no handler", other.api())))).boxed(),
-    }
-}
-
-fn handle_original(
     cx: Context,
     correlation_id: i32,
     request: Request,
@@ -58,6 +33,11 @@ fn handle_original(
                     // Before version 13, the response cannot carry a top-level error. Close the
                     // connection instead, so that the client tries another broker.
                     let response = metadata::metadata(&cx, request).await;
+                    let response = response.map_err(|error| Closed::Failed(error.message))?;
+                    Ok(encode_response(correlation_id, cx.version, &response).into())
+                }.boxed(),
+                Request::DescribeTopicPartitions(request) => async move {
+                    let response = topic_partitions::describe(&cx, request).await;
                     let response = response.map_err(|error| Closed::Failed(error.message))?;
                     Ok(encode_response(correlation_id, cx.version, &response).into())
                 }.boxed(),
@@ -115,6 +95,7 @@ fn handle_original(
         DescribeConfigs => admin::describe_configs,
         AlterConfigs => admin::alter_configs,
         IncrementalAlterConfigs => admin::incremental_alter_configs,
+        ListConfigResources => admin::list_config_resources,
         DescribeLogDirs => admin::describe_log_dirs,
         DescribeQuorum => admin::describe_quorum,
         ElectLeaders => admin::elect_leaders,

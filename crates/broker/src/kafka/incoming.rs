@@ -8,8 +8,8 @@ use futures_util::future::{BoxFuture, FutureExt, pending, ready};
 use tidelog_core::{Authenticator, Core, Error, Reservation, limits};
 use tidelog_kafka::messages::SaslAuthenticateResponse;
 use tidelog_kafka::{
-    AnyRequest, ApiKey, Decoded, Frame, Header, Request, RequestError, client_id, code,
-    decode_any_request, encode_bare, encode_response,
+    ApiKey, Decoded, Frame, Header, Request, RequestError, client_id, code,
+    decode_request, encode_bare, encode_response,
 };
 use tidelog_types::user::QuotaKey;
 use tokio::io::AsyncRead;
@@ -166,7 +166,7 @@ impl Incoming {
             };
         }
         let frame_bytes = frame.len();
-        let Decoded { header, request, memory, .. } = match decode_any_request(frame.clone()) {
+        let Decoded { header, request, memory, .. } = match decode_request(frame.clone()) {
             Ok(decoded) => decoded,
             Err(RequestError::UnsupportedVersion {
                 api: ApiKey::ApiVersions,
@@ -186,20 +186,17 @@ impl Incoming {
         let Header { version, correlation_id: id, client_id, .. } = header;
         self.client_id = client_id;
         Ok(match request {
-            AnyRequest::Original(Request::ApiVersions(_)) => {
-                encode_response(id, version, &versions::supported()).into()
-            }
-            AnyRequest::AddressedApiVersions(request) => {
+            Request::ApiVersions(request) => {
                 encode_response(id, version, &versions::check_address(&self.core, &request)).into()
             }
-            AnyRequest::Original(Request::SaslHandshake(request)) => {
+            Request::SaslHandshake(request) => {
                 encode_response(id, version, &self.sasl.handshake(version, &request.mechanism))
                     .into()
             }
-            AnyRequest::Original(Request::SaslAuthenticate(request)) => {
+            Request::SaslAuthenticate(request) => {
                 encode_response(id, version, &self.authenticate(&request.auth_bytes).await?).into()
             }
-            AnyRequest::Original(Request::Produce(request)) => {
+            Request::Produce(request) => {
                 let cx = self.context(version).await?;
                 let memory = Some(reserve(&cx.core, cx.session.client_memory(), memory).await?);
                 let producer = self.producer.get_or_insert_with(|| Producer::new(&cx.session));

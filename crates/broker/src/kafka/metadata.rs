@@ -7,12 +7,8 @@ use std::time::Duration;
 use tidelog_core::auth::Resource;
 use tidelog_core::{BrokerAddress, Error, PartitionLayout, TopicLayout, TopicRef, limits};
 use tidelog_kafka::messages::describe_cluster::DescribeClusterBroker;
-use tidelog_kafka::messages::metadata::{
-    MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-};
-use tidelog_kafka::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
-};
+use tidelog_kafka::messages::metadata::{MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic};
+use tidelog_kafka::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
 use tidelog_kafka::{Uuid, code};
 use tidelog_proto::v1::create_topics_result::Result as Created;
 use tidelog_proto::v1::{CreateTopicsRequest, NewTopic};
@@ -58,7 +54,7 @@ pub(super) async fn metadata(
             Some(requested) => {
                 let requested = distinct_topics(requested);
                 let mut layouts = cx.session.topic_layouts(&requested).await?;
-                if request.allow_auto_topic_creation && cx.core.kafka_config().auto_create_topics {
+                if request.allow_auto_topic_creation && cx.core.config().kafka.auto_create_topics {
                     create_missing(cx, &requested, &mut layouts).await;
                 }
                 let describe = |(topic, layout): (_, Result<_, _>)| {
@@ -169,7 +165,7 @@ async fn create_missing(cx: &Context, requested: &[TopicRef], layouts: &mut Layo
     if names.is_empty() {
         return;
     }
-    let partitions = cx.core.kafka_config().default_partitions;
+    let partitions = cx.core.config().kafka.default_partitions;
     let topics = names.into_iter().map(|name| NewTopic { name, partitions, ..Default::default() });
     let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
     // If the whole call fails, the response reports the topics as unknown and the client retries.

@@ -2,7 +2,7 @@
 
 use tidelog_core::Core;
 use tidelog_kafka::messages::api_versions::{ApiVersion, FinalizedFeature, SupportedFeature};
-use tidelog_kafka::messages::{AddressedApiVersionsRequest, ApiVersionsResponse};
+use tidelog_kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use tidelog_kafka::{ApiKey, code};
 use tidelog_types::BrokerId;
 
@@ -38,12 +38,13 @@ pub(super) fn supported() -> ApiVersionsResponse {
     }
 }
 
-/// Responds to a client that names the cluster and the broker that it meant to reach (KIP-1242).
+/// Responds to a client, which may name the cluster and the broker that it meant to reach (KIP-1242).
 pub(super) fn check_address(
     core: &Core,
-    request: &AddressedApiVersionsRequest,
+    request: &ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     let error_code = match (&request.cluster_id, u32::try_from(request.node_id)) {
+        (None, _) if request.node_id == -1 => return supported(),
         (None, _) | (_, Err(_)) => code::INVALID_REQUEST,
         (Some(cluster), Ok(broker))
             if core.check_cluster_id(cluster.as_bytes()).is_ok()

@@ -14,10 +14,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{Stream, StreamExt, unfold};
 use tidelog_core::config::Proxies;
-use tidelog_core::{
-    Authenticator, BoxedIo, ClientMemory, Core, Endpoint, GaugeGuard, Listener, ListenerId,
-    Negotiated, PeerCertificate, Settings, Tls, TlsListener, Transport, limits,
-};
+use tidelog_core::{Authenticator, BoxedIo, ClientMemory, Core, Endpoint, GaugeGuard, Listener, ListenerId, Negotiated, PeerCertificate, Config, Tls, TlsListener, Transport, limits};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
@@ -90,7 +87,7 @@ impl Acceptor {
         id: ListenerId,
         listener: Box<dyn Listener>,
         slots: Arc<Slots>,
-        settings: &Settings,
+        settings: &Config,
         tls: &Tls,
     ) -> Self {
         let (proxies, tls) = (settings.proxies_of(&id), tls.listener_of(&id));

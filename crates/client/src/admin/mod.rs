@@ -70,12 +70,6 @@ pub use transactions::{
     OpenTransaction, TransactionDescription, TransactionState, TransactionSummary,
 };
 
-#[expect(deprecated, reason = "re-exports the former names")]
-pub use crate::deprecated::{
-    BrokerFacts, ClusterFacts, ConfigFacts, FeatureFacts, GroupFacts, HoldingFacts, LeaderFacts,
-    MemberFacts, OutageFacts, PartitionFacts, RaftFacts, ReplicaFacts, ScrubFacts, SoftwareFacts,
-    Sought, TopicFacts,
-};
 
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Backoff, Channel, Cluster, RESPONSE_BYTES_MAX};

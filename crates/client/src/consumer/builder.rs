@@ -134,13 +134,6 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Like [`Self::on_rebalance`], for the former trait.
-    #[deprecated(note = "use `on_rebalance` with an `AssignmentListener`")]
-    #[expect(deprecated, reason = "takes the former trait")]
-    pub fn listener(mut self, listener: impl super::RebalanceListener) -> Self {
-        self.listener = Some(listener::erase_former(listener));
-        self
-    }
 
     /// Sets how long the consumer waits, before it releases a partition, for you to mark or drop the
     /// partition's delivered records. Records that take longer are redelivered. It must be shorter than
@@ -182,11 +175,6 @@ impl ConsumerBuilder {
         self
     }
 
-    /// The former name of [`Self::decompressed_bytes_max`].
-    #[deprecated(note = "renamed to `decompressed_bytes_max`")]
-    pub fn inflate_bytes_max(self, bytes: usize) -> Self {
-        self.decompressed_bytes_max(bytes)
-    }
 
     /// Sets an option by its Kafka name: `group.id`, `group.instance.id`, `session.timeout.ms`,
     /// `rebalance.timeout.ms`, `enable.auto.commit`, `auto.commit.interval.ms`, `auto.offset.reset`

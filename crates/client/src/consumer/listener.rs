@@ -1,7 +1,6 @@
 //! Callbacks for changes to a consumer's assignment.
 
 use std::future::{Future, ready};
-use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -71,27 +70,7 @@ pub trait AssignmentListener: Send + Sync + 'static {
     }
 }
 
-/// The future returned by a [`RebalanceListener`] callback.
-pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// Like [`AssignmentListener`], but its callbacks get no consumer and cannot fail.
-#[deprecated(note = "use `AssignmentListener`")]
-pub trait RebalanceListener: Send + Sync + 'static {
-    /// See [`AssignmentListener::assigned`].
-    fn assigned<'a>(&'a self, _partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        Box::pin(ready(()))
-    }
-
-    /// See [`AssignmentListener::revoked`].
-    fn revoked<'a>(&'a self, _partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        Box::pin(ready(()))
-    }
-
-    /// See [`AssignmentListener::lost`].
-    fn lost<'a>(&'a self, _partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
-        Box::pin(ready(()))
-    }
-}
 
 /// Which callback to call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +80,7 @@ pub(super) enum Change {
     Lost,
 }
 
-/// A listener of either trait.
+/// A listener without its type.
 pub(super) type Listener = Box<
     dyn Fn(Change, ConsumerHandle, Vec<TopicPartition>) -> BoxFuture<'static, Result<(), BoxError>>
         + Send
@@ -123,22 +102,6 @@ pub(super) fn erase(listener: impl AssignmentListener) -> Listener {
     })
 }
 
-#[expect(deprecated, reason = "adapts the former trait")]
-pub(super) fn erase_former(listener: impl RebalanceListener) -> Listener {
-    let listener = Arc::new(listener);
-    Box::new(move |change, _, partitions| {
-        let listener = Arc::clone(&listener);
-        async move {
-            match change {
-                Change::Assigned => listener.assigned(&partitions).await,
-                Change::Revoked => listener.revoked(&partitions).await,
-                Change::Lost => listener.lost(&partitions).await,
-            }
-            Ok(())
-        }
-        .boxed()
-    })
-}
 
 impl Core {
     /// Calls the application's listener, if it has one.

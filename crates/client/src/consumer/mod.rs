@@ -53,9 +53,7 @@ pub use error::{CommitError, ConsumeError};
 pub(crate) use finished::UNFINISHED_MAX;
 pub use handle::{ConsumerHandle, PartitionLag};
 pub(crate) use inputs::Inputs;
-#[expect(deprecated, reason = "re-exports the former trait")]
-pub use listener::RebalanceListener;
-pub use listener::{AssignmentListener, ListenerFuture};
+pub use listener::AssignmentListener;
 pub use record::ConsumerRecord;
 pub use start::StartPolicy;
 pub use streams::{PartitionStream, PartitionStreams};

@@ -40,12 +40,6 @@ impl ConsumerRecord {
         self.claim.cursor.is_owned()
     }
 
-    /// The former name of [`Self::is_owned`].
-    #[deprecated(note = "renamed to `is_owned`")]
-    #[must_use]
-    pub fn is_held(&self) -> bool {
-        self.is_owned()
-    }
 
     pub(crate) const fn cursor(&self) -> &Arc<Cursor> {
         &self.claim.cursor

@@ -107,11 +107,6 @@ impl ReaderBuilder {
         self
     }
 
-    /// The former name of [`Self::decompressed_bytes_max`].
-    #[deprecated(note = "renamed to `decompressed_bytes_max`")]
-    pub fn inflate_bytes_max(self, bytes: usize) -> Self {
-        self.decompressed_bytes_max(bytes)
-    }
 
     /// Looks up the topics and starts fetching. [`Position::Latest`] is resolved before this
     /// returns, so the reader sees every record that is written afterwards.

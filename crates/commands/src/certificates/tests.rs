@@ -1,7 +1,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use tidelog_broker::{Settings, TlsListener};
+use tidelog_broker::{Config, TlsListener};
 use tidelog_tls::Certificate;
 
 use super::*;
@@ -12,9 +12,9 @@ fn init(root: &Path, brokers: &str) -> Result<Directory, Failure> {
 }
 
 /// Loads a broker's configuration and certificates as the broker would.
-fn settings(directory: &Directory, id: u32) -> Settings {
+fn settings(directory: &Directory, id: u32) -> Config {
     let file = directory.broker_dir(id).join("tidelog.toml");
-    let settings = Settings::load(Some(&file), std::iter::empty()).unwrap();
+    let settings = Config::load(Some(&file), std::iter::empty()).unwrap();
     let listeners: Vec<_> = TlsListener::read_all(&settings).map(Result::unwrap).collect();
     assert_eq!(listeners.len(), 8);
     assert!(listeners.iter().all(|listener| listener.unnamed_host(&settings).is_none()));

@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tidelog_broker::config::{ConfigError, LogConfig, LogFormat, MemoryFit};
-use tidelog_broker::{Broker, Environment, LogFilter, Settings, StartError, logging};
+use tidelog_broker::{Broker, Environment, LogFilter, Config, StartError, logging};
 use tracing::{error, info, warn};
 
 use crate::commands::{cgroup, doctor, version};
@@ -148,7 +148,7 @@ impl ServerArgs {
     }
 
     /// Loads the configuration. Flags override the environment, which overrides the file.
-    fn load(&self) -> Result<(Settings, Option<MemoryFit>), Failure> {
+    fn load(&self) -> Result<(Config, Option<MemoryFit>), Failure> {
         let (mut config, fit) = load(self.config.as_deref())
             .map_err(|error| self.with_hint(Failure::usage(chain(&error))))?;
         match self.log_format {
@@ -178,8 +178,8 @@ impl ServerArgs {
 }
 
 /// Loads the configuration from `file` and this process's environment, and fits it to the memory limit.
-pub(crate) fn load(file: Option<&Path>) -> Result<(Settings, Option<MemoryFit>), ConfigError> {
-    Settings::load_within(file, variables(), cgroup::memory_limit())
+pub(crate) fn load(file: Option<&Path>) -> Result<(Config, Option<MemoryFit>), ConfigError> {
+    Config::load_within(file, variables(), cgroup::memory_limit())
 }
 
 /// This process's environment.
@@ -191,7 +191,7 @@ pub(super) fn variables() -> impl Iterator<Item = (String, String)> {
 }
 
 async fn serve(
-    config: Settings,
+    config: Config,
     filter: Arc<dyn LogFilter>,
     stop_timeout: Duration,
 ) -> Result<ExitCode, Failure> {
@@ -205,7 +205,7 @@ async fn serve(
 }
 
 pub(super) fn environment(
-    config: &Settings,
+    config: &Config,
     filter: Arc<dyn LogFilter>,
 ) -> Result<Environment, Failure> {
     let mut environment = Environment::system(config)
@@ -264,7 +264,7 @@ mod tests {
         args: ServerArgs,
     }
 
-    fn load(words: &[&str]) -> Result<Settings, String> {
+    fn load(words: &[&str]) -> Result<Config, String> {
         let line = Line::parse_from(["server"].iter().chain(words));
         line.args.load().map(|(config, _)| config).map_err(|failure| failure.to_string())
     }

@@ -70,7 +70,6 @@ const SHARED: [&str; 2] = ["Core", "Error"];
 const LOG_ACCESS: [&str; 14] = [
     ".read_remote(",
     ".read_shared(",
-    ".read_throttled(",
     "partition.read(",
     ".aborted_among(",
     ".offset_at(",

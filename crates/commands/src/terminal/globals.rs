@@ -115,12 +115,6 @@ impl BasicOptions {
         flags.into_iter().flatten().collect()
     }
 
-    /// Returns the flags that select the same cluster.
-    #[deprecated(note = "renamed to `cluster_flags`")]
-    #[must_use]
-    pub fn place(&self) -> String {
-        self.cluster_flags()
-    }
 
     /// Returns the writer for results, in the selected format.
     #[must_use]

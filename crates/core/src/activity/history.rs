@@ -17,7 +17,6 @@ const TREND_MAX: usize = 120;
 
 /// The whole cluster during one sample interval.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Sample {
     /// When the interval ended.
     pub time: Timestamp,
@@ -37,7 +36,6 @@ pub struct Sample {
 
 /// A broker at the last sample.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct BrokerActivity {
     /// The size of its topic replicas.
     pub log_bytes: u64,
@@ -47,7 +45,6 @@ pub struct BrokerActivity {
 
 /// A topic at the last sample.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct TopicActivity {
     /// Acked bytes per second.
     pub produced_bytes: f64,
@@ -59,7 +56,6 @@ pub struct TopicActivity {
 
 /// A queue at the last sample.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct QueueActivity {
     /// Records per second that were sent to workers.
     pub delivered: f64,
@@ -69,7 +65,6 @@ pub struct QueueActivity {
 
 /// A consumer group's lag in one topic.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct GroupLag {
     /// The lag in records at each of the last samples, oldest first. It is not empty.
     pub records: VecDeque<u64>,

@@ -37,7 +37,6 @@ pub(crate) struct Activity(Mutex<History>);
 
 /// The recent activity of the whole cluster.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ClusterActivity {
     /// Up to an hour of samples, oldest first.
     pub samples: Vec<Sample>,
@@ -91,7 +90,6 @@ impl Session {
     ///
     /// # Errors
     /// If the caller may not describe the topic.
-    #[doc(hidden)]
     pub fn topic_trend(&self, topic: &str) -> Result<Vec<(Timestamp, [f64; 2])>, Error> {
         self.authorize(Operation::Describe, Resource::Topic(topic))?;
         let history = self.core.activity.0.locked();
@@ -99,7 +97,6 @@ impl Session {
     }
 
     /// Returns a queue's delivered and acked records per second for up to 15 minutes, oldest first.
-    #[doc(hidden)]
     #[must_use]
     pub fn queue_trend(&self, queue: &QueueHandle) -> Vec<(Timestamp, [f64; 2])> {
         let history = self.core.activity.0.locked();

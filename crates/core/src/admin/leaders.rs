@@ -37,7 +37,6 @@ const TO_LEADER: Policy<'static> = Policy {
 
 /// The metadata Raft group, as its leader sees it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct QuorumInfo {
     /// The state of the leader's log, and how much of that log each member has replicated.
     pub raft: PartitionRaft,

@@ -80,7 +80,6 @@ impl Admin {
     }
 
     /// The cluster's feature level, as far as this broker knows it.
-    #[doc(hidden)]
     #[must_use]
     pub fn feature_level(&self) -> tidelog_types::FeatureLevel {
         let cluster = self.session.core.running();

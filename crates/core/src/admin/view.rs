@@ -29,7 +29,6 @@ pub struct AdminView {
 
 /// The replicas of a partition, and the progress of its reassignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionInfo {
     /// The assigned brokers. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
@@ -49,7 +48,6 @@ pub struct PartitionInfo {
 
 /// The settings of the responding broker.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct BrokerInfo {
     /// The broker's id.
     pub id: BrokerId,
@@ -78,7 +76,6 @@ pub struct BrokerInfo {
 
 /// The resources that have configs.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ConfigResources {
     /// The names of all topics, sorted.
     pub topics: Vec<String>,

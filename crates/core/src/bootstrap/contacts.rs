@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::{join, join_all};
-use tidelog_raft::{PeerIdentity, handshake_with};
+use tidelog_raft::PeerIdentity;
 use tidelog_types::{BrokerId, NodeId};
 
 use super::handshake::Handshake;
@@ -27,7 +27,7 @@ impl Responses {
     pub(super) async fn collect(config: &Config, env: &Environment, handshake: &Handshake) -> Self {
         let me = &handshake.question();
         let ask = async |address: &str, expected| {
-            let response = handshake_with(&*env.node.connector, address, expected, me).await;
+            let response = tidelog_raft::handshake(&*env.node.connector, address, expected, me).await;
             response.map_err(|err| err.to_string())
         };
         let initial = fellow_founders(config)

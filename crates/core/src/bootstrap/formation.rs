@@ -26,7 +26,7 @@ use super::decision::{Decision, check_same_cluster, decide};
 use super::handshake::Handshake;
 use super::levels::check_feature_level;
 use super::{join, replacement};
-use crate::config::{Config, InitialBroker, Settings, Span};
+use crate::config::{Config, InitialBroker, Span};
 use crate::environment::Environment;
 use crate::identity::{self, FIRST_INCARNATION, Identity, IdentityError};
 use crate::startup_error::FormationError;
@@ -73,7 +73,7 @@ pub(super) fn is_founder(config: &Config, identity: &Identity) -> bool {
 /// Determines this broker's identity, retrying forever. Calls `waiting` with what it is waiting
 /// for.
 pub(crate) async fn bootstrap(
-    config: &Settings,
+    config: &Config,
     env: &Environment,
     identity: Option<Identity>,
     handshake: &Handshake,

@@ -25,7 +25,7 @@ use tidelog_types::BrokerId;
 use self::formation::{Bootstrapped, bootstrap};
 use self::handshake::Handshake;
 use crate::auth::Authorizer;
-use crate::config::{Config, Settings};
+use crate::config::{Config};
 use crate::environment::{Environment, create_dir_all};
 use crate::identity;
 use crate::identity::{Identity, IdentityError};
@@ -53,7 +53,7 @@ impl DataDir {
     #[inline(never)]
     pub fn core(
         &self,
-        mut config: Settings,
+        mut config: Config,
         env: Environment,
         authorizer: Arc<dyn Authorizer>,
         tls: Tls,
@@ -92,7 +92,7 @@ async fn open_data_dir(config: &Config, env: &Environment) -> Result<DataDir, St
 }
 
 /// Joins the seeds' cluster under an id that the cluster assigns.
-async fn request_id(config: &Settings, env: &Environment) -> Result<Identity, FormationError> {
+async fn request_id(config: &Config, env: &Environment) -> Result<Identity, FormationError> {
     let handshake = Handshake::new(config, env.software.levels, None);
     let Bootstrapped { identity, .. } = bootstrap(config, env, None, &handshake, |_| {}).await?;
     let (disk, data) = (Arc::clone(&env.node.disk), config.data_dir.clone());

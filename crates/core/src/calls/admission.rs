@@ -7,7 +7,6 @@ use crate::{
     Account, Budget, Core, Error, GaugeGuard, Limit, READ_BYTES_MIN, Reservation, Session, limits,
 };
 
-#[doc(hidden)]
 impl Core {
     /// An empty reservation in the budget for partially received requests and large unsent responses.
     #[must_use]
@@ -56,7 +55,6 @@ impl Core {
     }
 }
 
-#[doc(hidden)]
 impl Session {
     /// How much of `wanted` one fetch response should have now, so that slow consumers leave memory for
     /// the others.
@@ -72,45 +70,8 @@ impl Core {
         self.counts.of(Limit::Calls).used() as u64
     }
 
-    /// The memory budget for partially received requests and large unsent responses.
-    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
-    pub const fn receive_budget(&self) -> &Arc<Budget> {
-        self.received.budget()
-    }
 
-    /// The most bytes that one fetch response should have now.
-    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
-    pub fn fetch_share(&self) -> usize {
-        self.fetched.share(self.client_memory().account(), usize::MAX, READ_BYTES_MIN)
-    }
 
-    /// Counts a client's call or stream as open.
-    ///
-    /// # Errors
-    /// If `limits.calls` are open already.
-    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
-    pub fn admit_call(&self) -> Result<GaugeGuard, Error> {
-        self.count(self.client_memory().account(), Limit::Calls)
-    }
 
-    /// Like [`Core::admit_call`], with a reserve for administration.
-    ///
-    /// # Errors
-    /// If the reserve is used up too.
-    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
-    pub fn admit_admin_call(&self) -> Result<GaugeGuard, Error> {
-        self.count_admin_call(self.client_memory().account())
-    }
 
-    /// Like [`Core::admit_call`], for a call that needs no credentials. Also returns the budget for the
-    /// call's memory.
-    ///
-    /// # Errors
-    /// If too many are open already.
-    #[deprecated(note = "it charges no connection, so fair shares do not apply")]
-    pub fn admit_open_call(&self) -> Result<(GaugeGuard, &Arc<Budget>), Error> {
-        let (permit, _) = self.count_open_call(self.client_memory().account())?;
-        let has_own = self.authorization() == AuthorizationMode::Enforce;
-        Ok((permit, if has_own { &self.open_calls_received } else { self.received.budget() }))
-    }
 }

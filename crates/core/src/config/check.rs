@@ -1,10 +1,10 @@
 //! Checks that config values are consistent with each other.
 
-use super::{Config, ConfigError, Settings};
+use super::{Config, ConfigError};
 use crate::endpoint::Endpoint;
 use crate::limits;
 
-pub(super) fn check(config: &Settings) -> Result<(), ConfigError> {
+pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     let problem = members(config)
         .or_else(|| config.networks_problem())
         .or_else(|| listeners(config))
@@ -70,7 +70,7 @@ fn initial_brokers(config: &Config) -> Option<String> {
     })
 }
 
-fn listeners(config: &Settings) -> Option<String> {
+fn listeners(config: &Config) -> Option<String> {
     if config.kafka.bind.is_none() && config.kafka.advertised.is_some() {
         return Some(
             "listener.kafka.bind is missing: it is required with listener.kafka.advertised"

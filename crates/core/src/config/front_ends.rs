@@ -1,6 +1,6 @@
 //! The listeners that are off unless they are configured.
 
-use super::{HostPort, ListenerConfig, ListenerTls, Settings};
+use super::{HostPort, ListenerConfig, ListenerTls, Config, Span};
 use crate::endpoint::{Endpoint, ListenerId};
 
 /// A listener that is off by default. Its clients are never told an address, so it advertises none.
@@ -13,19 +13,43 @@ pub struct OptionalListener {
     pub tls: ListenerTls,
 }
 
-impl Settings {
+/// The AMQP listener.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AmqpListener {
+    /// The address to listen on. Without one, the listener is off.
+    pub bind: Option<HostPort>,
+    /// How long a consumer may hold a message without acknowledging it, if that is set.
+    pub consumer_timeout: Option<Span>,
+    /// The keys in its `tls` section.
+    pub tls: ListenerTls,
+}
+
+/// The console's listener.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConsoleListener {
+    /// The address to listen on. Without one, the listener is off.
+    pub bind: Option<HostPort>,
+    /// The name under which browsers reach it.
+    pub host: Option<String>,
+    /// The keys in its `tls` section.
+    pub tls: ListenerTls,
+}
+
+impl Config {
     /// The listeners that are off by default, with the addresses of those that are on.
     #[must_use]
     pub fn optional_listeners(&self) -> [(Endpoint, Option<ListenerConfig>); 5] {
-        let of = |it: &OptionalListener| {
-            it.bind.clone().map(|bind| ListenerConfig { bind, advertised: None })
+        let of = |bind: &Option<HostPort>| {
+            bind.clone().map(|bind| ListenerConfig { bind, advertised: None })
         };
         [
             (Endpoint::Kafka, self.kafka.listener()),
-            (Endpoint::Amqp, of(&self.amqp)),
-            (Endpoint::Sqs, of(&self.sqs)),
-            (Endpoint::Console, of(&self.console)),
-            (Endpoint::Registry, of(&self.registry)),
+            (Endpoint::Amqp, of(&self.amqp.bind)),
+            (Endpoint::Sqs, of(&self.sqs.bind)),
+            (Endpoint::Console, of(&self.console.bind)),
+            (Endpoint::Registry, of(&self.registry.bind)),
         ]
     }
 

@@ -2,14 +2,11 @@
 
 use super::networks;
 use super::values::{Value, within};
-use super::{
-    AuthorizationMode, CertificatePrincipal, ClientAuth, NetworkListener, Proxies, Settings,
-    TlsMode, TokenHash,
-};
+use super::{AuthorizationMode, CertificatePrincipal, ClientAuth, NetworkListener, Proxies, Config, TlsMode, TokenHash};
 use crate::endpoint::ListenerId;
 
 /// A config key, whose value is stored in a `T`.
-pub(super) struct Key<T = Settings> {
+pub(super) struct Key<T = Config> {
     /// The full name, with sections joined by dots.
     pub(super) name: &'static str,
     /// The name of the value's type.
@@ -148,7 +145,7 @@ keys! {
 
 keys! {
     /// All keys other than those in `network`, in the order of the file.
-    static KEYS for Settings;
+    static KEYS for Config;
     "broker_id": Option<u32> = broker_id in "1" to "2147483647";
     "The broker's id, unique in the cluster. A second broker with the same id is rejected. With `seeds` you can omit it: the cluster then assigns an id that was never used, and the broker stores it in `data_dir`. Beware that a broker without a configured id joins as a new broker if it starts with an empty `data_dir`, for example because its disk is not mounted."
     "data_dir": PathBuf = data_dir, required;
@@ -229,7 +226,7 @@ keys! {
     "Overrides `tls.client_auth` for the Kafka listener."
     "listener.amqp.bind": Option<HostPort> = amqp.bind;
     "The address on which the broker serves [AMQP 0-9-1 clients](amqp.md). Without it, the AMQP listener is off."
-    "listener.amqp.consumer_timeout": Option<Span> = amqp_consumer_timeout;
+    "listener.amqp.consumer_timeout": Option<Span> = amqp.consumer_timeout;
     "How long an AMQP consumer may keep a message without acking it, like RabbitMQ's `consumer_timeout`. The default is `30m`, and `0ms` means no limit. A queue's `x-consumer-timeout` overrides it. Celery needs more than its longest countdown. It also limits how long a transaction may hold a message uncommitted."
     "listener.amqp.proxy_from": Proxies = proxies.amqp;
     "Like `listener.client.proxy_from`, for the AMQP listener."
@@ -259,7 +256,7 @@ keys! {
     "Overrides `tls.client_auth` for the SQS listener."
     "listener.console.bind": Option<HostPort> = console.bind;
     "The address on which the broker serves the [web console](console.md) and its JSON API. Without it, the console is off."
-    "listener.console.host": Option<String> = console_host;
+    "listener.console.host": Option<String> = console.host;
     "The host name in the console's URL. While anonymous clients have access, the console answers only to this name, the host in `bind`, `localhost` and IP addresses."
     "listener.console.proxy_from": Proxies = proxies.console;
     "Like `listener.client.proxy_from`, for the console listener."
@@ -331,13 +328,13 @@ keys! {
     "The memory for partially received requests and for large responses that clients have not read yet. When it is full, gRPC calls fail with `RESOURCE_EXHAUSTED` and Kafka requests wait. A low value rejects large batches that arrive concurrently. A higher value uses more memory."
     "limits.connections": u32 = limits.connections in "16" to "100000";
     "The maximum number of client connections, in all protocols together. The broker takes at most half as many as it may open files. Further connections are refused, apart from a few for administration."
-    "limits.client_bytes": Option<ByteSize> = capacity.client_bytes in "16MiB" to "64GiB";
+    "limits.client_bytes": Option<ByteSize> = limits.client_bytes in "16MiB" to "64GiB";
     "The [memory](limits.md#memory) that all connections, calls and their buffers share. The default is 384MiB (less with fewer than 4096 `limits.calls` or 1024 `limits.fetch_streams`), plus 2MiB for each of the first 1024 of `limits.connections`, plus up to 972MiB with TLS."
     "limits.calls": u32 = limits.calls in "16" to "1000000";
     "The maximum number of concurrent client calls, including streams. Further calls fail with `RESOURCE_EXHAUSTED`. Each takes memory from `limits.client_bytes`."
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "1000000";
     "The maximum number of open fetch streams. Further streams fail with `RESOURCE_EXHAUSTED`. Each takes memory from `limits.client_bytes`."
-    "limits.producers_per_partition": u32 = capacity.producers_per_partition in "10000" to "300000";
+    "limits.producers_per_partition": u32 = limits.producers_per_partition in "10000" to "300000";
     "The most idempotent producers that may write to one partition within 10 minutes, which is how long it remembers each to detect retries. Further ones must retry. Below feature level 21, the limit is 10000. A higher value uses more [memory](limits.md#memory)."
     "raft.heartbeat": Span = raft.heartbeat in "10ms" to "1s";
     "The interval between heartbeats. One heartbeat, sent at least every 500 ms, covers all partitions that two brokers share. A partition sends its own only to a replica that is behind. A leader stops serving when a majority of replicas has not responded for 2 s, so with a long interval a single lost heartbeat can interrupt service."
@@ -365,7 +362,7 @@ keys! {
     "The segment size of the metadata log and the group coordinators' logs. Each new segment starts with a snapshot. A small value causes frequent snapshots, and a large one slows startup."
     "storage.free_min": ByteSize = storage.free_min in "0B" to "1024GiB";
     "The broker rejects records while the disk of `data_dir` has less free space than this. Reads, deletions and metadata changes continue. 0 disables the check. If the value is too low, the disk can still fill up, which stops replicas."
-    "storage.encrypted_disks": bool = encrypted_disks;
+    "storage.encrypted_disks": bool = storage.encrypted_disks;
     "Your statement that the disks of all brokers, and any object store, are encrypted. Tidelog encrypts nothing itself. Only with this do [SQS queues](sqs.md#policies-and-encryption) accept `SqsManagedSseEnabled`."
     "storage.clean_every": Span = storage.clean_every in "100ms" to "10m";
     "The interval between checks for segments that retention or trimming allows to be deleted. A short interval costs CPU, and a long one frees disk space late."
@@ -387,11 +384,11 @@ keys! {
     "How long a broker may be down before its replicas are rebuilt on other brokers. With `0ms`, that is 15 minutes if the balancer is on, and otherwise never. If this is too short, a slow restart moves all of the broker's replicas. The [cluster setting](balancing.md#settings) of the same name replaces it."
     "transactions.timeout_max": Span = transactions.timeout_max in "1s" to "7d";
     "The longest transaction timeout that a producer may ask for, like Kafka's `transaction.max.timeout.ms`. If a producer disappears, its open transaction holds back read-committed consumers for up to its timeout."
-    "replicas.respread_after": Span = respread.after in "0ms" to "365d";
+    "replicas.respread_after": Span = replicas.respread_after in "0ms" to "365d";
     "How long the same brokers must have been live before the controller moves replicas of partitions that [depend on one rack](networks.md#racks). 0 disables this, which keeps a manual assignment within one rack. Use the same value on all brokers."
-    "replicas.auto_replace": bool = replacement.is_automatic;
+    "replicas.auto_replace": bool = replicas.auto_replace;
     "Whether the controller [replaces a broker](runbook.md#a-disk-is-wiped-or-not-mounted) that returns with an empty data directory at the same address, without an operator's approval. It does so only while every Raft group of that broker has a quorum without it. Leave it off if a disk can fail to mount. Use the same value on all brokers."
-    "raft.bootstrap_wait": Option<Span> = replacement.bootstrap_wait in "0ms" to "10m";
+    "raft.bootstrap_wait": Option<Span> = raft.bootstrap_wait in "0ms" to "10m";
     "How long an empty initial broker waits for a call from a survivor of an earlier cluster before it forms a new one. The default is 4 s, or 400 ms if its internal address is a loopback address."
     "mirror.sources_dir": Option<PathBuf> = mirror.sources_dir;
     "The folder that holds a file `NAME.toml` for each [mirror's source](mirrors.md#sources). Every broker needs the same files, and reads them again every 10 s."

@@ -1,9 +1,9 @@
-//! Reads the file and the environment into a [`Settings`].
+//! Reads the file and the environment into a [`Config`].
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::Settings;
+use super::Config;
 use super::keys::{self, KEYS, Key, NETWORK_KEYS};
 use super::memory_fit::{self, MemoryFit};
 use super::text::read_text;
@@ -23,8 +23,8 @@ pub(super) fn load(
     path: Option<&Path>,
     environment: impl Iterator<Item = (String, String)>,
     memory_limit: Option<u64>,
-) -> Result<(Settings, Option<MemoryFit>), ConfigError> {
-    let mut loading = Loading { config: Settings::default(), given: BTreeSet::new() };
+) -> Result<(Config, Option<MemoryFit>), ConfigError> {
+    let mut loading = Loading { config: Config::default(), given: BTreeSet::new() };
     let mut place = "environment".to_owned();
     if let Some(path) = path {
         place = path.display().to_string();
@@ -58,7 +58,7 @@ pub(super) fn load(
 }
 
 struct Loading {
-    config: Settings,
+    config: Config,
     /// The names of the keys that are set.
     given: BTreeSet<String>,
 }
@@ -240,12 +240,12 @@ mod tests {
     const MINIMAL: &str = "broker_id = 1\ndata_dir = \"d\"\n\
                            initial_brokers = [\"1@127.0.0.1:7171\"]\n";
 
-    fn read(text: &str, variables: &[(&str, &str)]) -> Result<Settings, String> {
+    fn read(text: &str, variables: &[(&str, &str)]) -> Result<Config, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.toml");
         std::fs::write(&path, text).unwrap();
         let variables = variables.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
-        Settings::load(Some(&path), variables)
+        Config::load(Some(&path), variables)
             .map_err(|err| err.to_string().replace(&path.display().to_string(), "node.toml"))
     }
 
@@ -272,7 +272,7 @@ mod tests {
             .map(|key| (key.variable(), (key.show)(&reference)))
             .filter(|(_, value)| !value.is_empty())
             .collect();
-        assert_eq!(Settings::load(None, shown.into_iter()), Ok(reference));
+        assert_eq!(Config::load(None, shown.into_iter()), Ok(reference));
     }
 
     #[test]
@@ -393,7 +393,7 @@ mod tests {
         assert!(error.starts_with("node.toml: line 1: ") && !error.contains('\n'), "{error}");
         let error = read("broker_id = 1\nrack =\u{a0}\"a\"", &[]).unwrap_err();
         assert!(error.contains("line 2: ") && error.ends_with("no-break space"), "{error}");
-        let missing = Settings::load(Some(Path::new("/nowhere/x.toml")), std::iter::empty());
+        let missing = Config::load(Some(Path::new("/nowhere/x.toml")), std::iter::empty());
         let error = missing.unwrap_err().to_string();
         assert!(error.starts_with("/nowhere/x.toml: cannot be read: "), "{error}");
     }

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{ByteSize, Settings};
+use super::{ByteSize, Config};
 use crate::limits::{BATCH_BYTES_MAX, MESSAGE_BYTES_MAX, client_bytes, total_memory_bytes_max};
 
 const MIB: u64 = 1 << 20;
 
 /// How a configuration relates to a memory limit that is below its original bound.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryFit {
@@ -24,8 +23,8 @@ pub struct MemoryFit {
 struct Budget {
     key: &'static str,
     /// The lowest value with which the broker still serves every request.
-    bytes_min: fn(&Settings) -> u64,
-    value: fn(&mut Settings) -> &mut ByteSize,
+    bytes_min: fn(&Config) -> u64,
+    value: fn(&mut Config) -> &mut ByteSize,
 }
 
 const BUDGETS: [Budget; 7] = [
@@ -34,7 +33,7 @@ const BUDGETS: [Budget; 7] = [
         bytes_min: |_| 32 * MIB,
         value: |settings| {
             let default = ByteSize(client_bytes(settings));
-            settings.capacity.client_bytes.get_or_insert(default)
+            settings.limits.client_bytes.get_or_insert(default)
         },
     },
     Budget {
@@ -77,7 +76,7 @@ const BUDGETS: [Budget; 7] = [
 /// The budgets keep about half of the limit. The rest of the bound cannot be configured, and consists
 /// of worst cases that rarely coincide, so lower budgets would only reject more clients.
 pub(super) fn fit(
-    settings: &mut Settings,
+    settings: &mut Config,
     given: &BTreeSet<String>,
     limit: u64,
 ) -> Option<MemoryFit> {
@@ -102,7 +101,7 @@ pub(super) fn fit(
 
 /// Returns the budgets that have changed.
 fn scale(
-    settings: &mut Settings,
+    settings: &mut Config,
     budgets: &[&Budget],
     percent: u64,
 ) -> Vec<(&'static str, ByteSize)> {
@@ -125,7 +124,7 @@ fn scale(
 mod tests {
     use super::*;
 
-    fn load(limit_mib: u64, variables: &[(&str, &str)]) -> (Settings, Option<MemoryFit>) {
+    fn load(limit_mib: u64, variables: &[(&str, &str)]) -> (Config, Option<MemoryFit>) {
         let required = [
             ("TIDELOG_BROKER_ID", "1"),
             ("TIDELOG_DATA_DIR", "data"),
@@ -133,14 +132,14 @@ mod tests {
         ];
         let variables = required.iter().chain(variables);
         let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Settings::load_within(None, variables, Some(limit_mib * MIB)).unwrap()
+        Config::load_within(None, variables, Some(limit_mib * MIB)).unwrap()
     }
 
     #[test]
     fn a_limit_above_the_bound_changes_nothing() {
         let (settings, fit) = load(3_584, &[]);
-        assert_eq!((settings.capacity.client_bytes, fit), (None, None));
-        assert_eq!(settings.limits, Settings::default().limits);
+        assert_eq!((settings.limits.client_bytes, fit), (None, None));
+        assert_eq!(settings.limits, Config::default().limits);
     }
 
     #[test]

@@ -15,8 +15,8 @@ mod print;
 mod proxies;
 mod reference;
 mod remote;
+mod sections;
 mod security;
-mod settings;
 mod text;
 mod tls;
 mod topic_units;
@@ -25,28 +25,24 @@ mod values;
 mod variables;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use serde::Serialize;
 use tidelog_raft::BackgroundLimits;
 use tidelog_types::BrokerId;
 
-use crate::endpoint::ListenerName;
+use crate::endpoint::{Endpoint, ListenerId};
 
-pub use front_ends::OptionalListener;
-#[doc(hidden)]
+pub use front_ends::{AmqpListener, ConsoleListener, OptionalListener};
 pub use keys::variable_of;
 pub use load::ConfigError;
 pub use memory_fit::MemoryFit;
 pub use networks::NetworkListener;
-pub use proxies::Proxies;
+pub use proxies::{Proxies, ProxyConfig};
 pub use reference::reference;
 pub use remote::RemoteConfig;
 pub(crate) use security::is_loopback;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
-pub use settings::{
-    CapacityConfig, JournalConfig, KafkaConfig, MirrorConfig, ReplacementConfig, RespreadConfig,
-    Settings, TransactionsConfig,
-};
+pub use sections::{GroupsConfig, JournalConfig, KafkaConfig, LimitsConfig, ListenerConfig, Listeners, LogConfig, MirrorConfig, RaftConfig, ReplicasConfig, StorageConfig, TransactionsConfig};
 pub use text::{TextReader, expand_home, read_text, read_text_from};
 pub use tidelog_auth::token::TokenHash;
 pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};
@@ -55,25 +51,20 @@ pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, format_millis, parse_dura
 pub use values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
 pub use variables::{UnknownVariable, is_broker_variable, unknown_variables};
 
-/// A broker's configuration. `docs/config.md` describes each key in detail. [`Settings`] adds the
-/// Kafka listener, TLS and access control.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+/// A broker's configuration. `docs/config.md` describes each key in detail.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// The broker's id, unique in the cluster. If a joining broker has none, the cluster assigns
     /// one.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub broker_id: Option<u32>,
     /// The directory for all of this broker's data, relative to the working directory.
     pub data_dir: PathBuf,
     /// The broker's rack. A partition's replicas are spread across racks.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// The brokers that form a new cluster, sorted by id. A broker that is not one of them joins
     /// through them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub initial_brokers: Vec<InitialBroker>,
     /// Internal addresses of brokers in the cluster to join.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub seeds: Vec<HostPort>,
     /// The three listeners.
     pub listener: Listeners,
@@ -89,129 +80,32 @@ pub struct Config {
     pub groups: GroupsConfig,
     /// Logging.
     pub log: LogConfig,
-}
-
-/// The three listeners.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Listeners {
-    /// gRPC for clients.
-    pub client: ListenerConfig,
-    /// gRPC between brokers.
-    pub internal: ListenerConfig,
-    /// HTTP for `/metrics`, `/healthz` and `/readyz`.
-    pub http: ListenerConfig,
-}
-
-/// One listener.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ListenerConfig {
-    /// The address to listen on.
-    pub bind: HostPort,
-    /// The address that others are told to connect to. Defaults to the bound address.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub advertised: Option<HostPort>,
-}
-
-/// Limits on the resources that clients can use.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LimitsConfig {
-    /// The memory for batches that are waiting for an ack, across all partitions.
-    pub in_flight_bytes: ByteSize,
-    /// The share of `in_flight_bytes` that one partition may use.
-    pub in_flight_bytes_per_partition: ByteSize,
-    /// The maximum produce rate of one partition in bytes per second, or zero for no limit.
-    pub partition_rate_max: ByteSize,
-    /// The most bytes that a high-throughput partition may have in flight to its replicas while
-    /// other partitions receive small, latency-sensitive writes. Zero disables this throttle.
-    pub bulk_write_bytes: ByteSize,
-    /// The memory for batches that were read for consumers but not sent yet.
-    pub fetch_bytes: ByteSize,
-    /// The memory for partially received requests and large unsent responses.
-    pub receive_bytes: ByteSize,
-    /// The maximum number of client connections.
-    pub connections: u32,
-    /// The maximum number of concurrent client calls, including streams.
-    pub calls: u32,
-    /// The maximum number of open fetch streams.
-    pub fetch_streams: u32,
-}
-
-/// Raft and failure detection timeouts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct RaftConfig {
-    /// The interval between a leader's heartbeats.
-    pub heartbeat: Span,
-    /// The minimum election timeout.
-    pub election_min: Span,
-    /// The maximum election timeout.
-    pub election_max: Span,
-    /// The interval between liveness probes of each other broker.
-    pub probe: Span,
-    /// How long a broker may fail to answer probes before it is considered dead.
-    pub probe_missed: Span,
-    /// How long a Raft group must go without writes to count as idle. With zero, each sends its own
-    /// heartbeats.
-    pub sleep_after: Span,
-}
-
-/// Storage threads, caches and background work.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct StorageConfig {
-    /// The number of threads that write and fsync.
-    pub flush_threads: u32,
-    /// The number of threads that read from disk.
-    pub read_threads: u32,
-    /// The maximum rate of disk reads for consumers in bytes per second, or zero for no limit.
-    pub read_rate_max: ByteSize,
-    /// The percentage of time that consumers may spend reading from disk while the broker receives
-    /// small, latency-sensitive writes. 100 disables this throttle.
-    pub read_percent: u32,
-    /// The size of the in-memory cache of recent entries, across all partitions.
-    pub tail_cache: ByteSize,
-    /// The segment size of the metadata and coordinator logs. Each segment starts with a snapshot.
-    pub commands_segment: ByteSize,
-    /// The free disk space below which the broker rejects produced records. Zero disables the
-    /// check.
-    pub free_min: ByteSize,
-    /// The interval between checks for segments to delete.
-    pub clean_every: Span,
-    /// The most deleted segment files that one log keeps for reuse. Zero disables recycling.
-    pub spares_max: u32,
-    /// How often the background corruption check (the scrubber) rereads all data.
-    pub scrub_every: Span,
-    /// The maximum read rate of the background corruption check, in bytes per second. Zero disables
-    /// the check.
-    pub scrub_rate_max: ByteSize,
-    /// The maximum read rate of compaction in bytes per second. Zero disables compaction.
-    pub compact_rate_max: ByteSize,
-    /// The memory for the table of record keys that log compaction builds.
-    pub compact_keys: ByteSize,
-}
-
-/// Replica moves and rebuilds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct ReplicasConfig {
-    /// The maximum rate of data sent to new replicas in bytes per second, or zero for no limit.
-    pub move_rate_max: ByteSize,
-    /// How long a broker may be down before its replicas are rebuilt elsewhere. Zero disables
-    /// rebuilding.
-    pub rebuild_after: Span,
-}
-
-/// Consumer groups.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct GroupsConfig {
-    /// The number of group coordinators. It is fixed when the first consumer group is created.
-    pub coordinators: u32,
-}
-
-/// Logging.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LogConfig {
-    /// The log level.
-    pub level: LogLevel,
-    /// The format of log lines.
-    pub format: LogFormat,
+    /// The keys in `listener.kafka` and `kafka`.
+    pub kafka: KafkaConfig,
+    /// The keys in the `tls` section of each listener.
+    pub tls: TlsConfig,
+    /// The keys in `security`.
+    pub security: SecurityConfig,
+    /// The keys in `journal`.
+    pub journal: JournalConfig,
+    /// The keys in `transactions`.
+    pub transactions: TransactionsConfig,
+    /// The keys in `listener.amqp`.
+    pub amqp: AmqpListener,
+    /// The keys in `listener.sqs`.
+    pub sqs: OptionalListener,
+    /// The keys in `listener.console`.
+    pub console: ConsoleListener,
+    /// The keys in `listener.registry`.
+    pub registry: OptionalListener,
+    /// The listeners in `network`, sorted by section.
+    pub networks: Vec<NetworkListener>,
+    /// The keys in `mirror`.
+    pub mirror: MirrorConfig,
+    /// The keys in `remote`.
+    pub remote: RemoteConfig,
+    /// The key `proxy_from` of each listener.
+    pub proxies: ProxyConfig,
 }
 
 impl Default for Config {
@@ -243,6 +137,8 @@ impl Default for Config {
                 calls: 150_000,
                 connections: 10_000,
                 fetch_streams: 100_000,
+client_bytes: None,
+producers_per_partition: 100_000,
             },
             raft: RaftConfig {
                 heartbeat: Span::ms(500),
@@ -251,6 +147,7 @@ impl Default for Config {
                 probe: Span::ms(200),
                 probe_missed: Span::ms(900),
                 sleep_after: Span::ms(3_000),
+bootstrap_wait: None,
             },
             storage: StorageConfig {
                 flush_threads: 8,
@@ -266,20 +163,35 @@ impl Default for Config {
                 scrub_rate_max: ByteSize::mib(10),
                 compact_rate_max: ByteSize::mib(50),
                 compact_keys: ByteSize::mib(64),
+encrypted_disks: false,
             },
             replicas: ReplicasConfig {
                 move_rate_max: ByteSize::mib(100),
                 rebuild_after: Span::ms(0),
+respread_after: Span::ms(600_000),
+auto_replace: false,
             },
             groups: GroupsConfig { coordinators: 16 },
             log: LogConfig { level: LogLevel::Info, format: LogFormat::Text },
+kafka: KafkaConfig::default(),
+tls: TlsConfig::default(),
+security: SecurityConfig::default(),
+journal: JournalConfig::default(),
+transactions: TransactionsConfig::default(),
+amqp: AmqpListener::default(),
+sqs: OptionalListener::default(),
+console: ConsoleListener::default(),
+registry: OptionalListener::default(),
+networks: Vec::new(),
+mirror: MirrorConfig::default(),
+remote: RemoteConfig::default(),
+proxies: ProxyConfig::default(),
         }
     }
 }
 
 impl Config {
     /// Reads `path` and the `TIDELOG_*` variables in `environment`, and validates the result.
-    /// The Kafka and TLS keys are validated and then dropped: use [`Settings::load`] to keep them.
     ///
     /// # Errors
     /// When the file cannot be read, or a key or value is invalid.
@@ -287,7 +199,16 @@ impl Config {
         path: Option<&Path>,
         environment: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        Settings::load(path, environment).map(|settings| settings.config)
+        Ok(load::load(path, environment, None)?.0)
+    }
+
+    /// Like [`Config::load`], but lowers the default memory budgets to fit `memory_limit`, in bytes.
+    pub fn load_within(
+        path: Option<&Path>,
+        environment: impl Iterator<Item = (String, String)>,
+        memory_limit: Option<u64>,
+    ) -> Result<(Self, Option<MemoryFit>), ConfigError> {
+        load::load(path, environment, memory_limit)
     }
 
     /// Checks that the values are consistent with each other. [`Config::load`] already does this.
@@ -295,7 +216,26 @@ impl Config {
     /// # Errors
     /// The first inconsistency found.
     pub fn check(&self) -> Result<(), ConfigError> {
-        Settings::from(self.clone()).check()
+        check::check(self)
+    }
+
+    /// Formats the effective configuration as a file that [`Config::load`] accepts. Optional sections
+    /// are left out if none of their keys is set. A secret is printed as `***`.
+    #[must_use]
+    pub fn print(&self) -> String {
+        print::print(self)
+    }
+
+    /// How long an empty initial broker waits before it forms a cluster. A survivor redials every
+    /// 200 ms. Across a network, one attempt may first take its whole timeout of 3 s.
+    pub(crate) fn bootstrap_wait(&self) -> Duration {
+        let default_ms = if is_loopback(self.internal_address()) { 400 } else { 4_000 };
+        self.raft.bootstrap_wait.unwrap_or(Span::ms(default_ms)).0
+    }
+
+    /// The TLS settings of each listener that is turned on.
+    pub(crate) fn tls_of_listeners(&self) -> impl Iterator<Item = (ListenerId, &ListenerTls)> {
+        self.all_tls().filter(|(id, _)| self.addresses_of(id).is_some())
     }
 
     /// The broker's id, or the invalid id 0 until the cluster has assigned one.
@@ -304,36 +244,28 @@ impl Config {
         BrokerId(self.broker_id.unwrap_or_default())
     }
 
-    /// The configuration of a listener.
-    #[must_use]
-    pub const fn listener(&self, name: ListenerName) -> &ListenerConfig {
-        match name {
-            ListenerName::Client => &self.listener.client,
-            ListenerName::Internal => &self.listener.internal,
-            ListenerName::Http => &self.listener.http,
-        }
-    }
 
     /// The configured advertised address of a listener. The internal listener falls back to this
     /// broker's entry in `initial_brokers`. `None` means that the bound address is advertised.
     #[must_use]
-    pub fn advertised(&self, name: ListenerName) -> Option<&HostPort> {
-        self.listener(name).advertised.as_ref().or_else(|| {
+    pub fn advertised(&self, name: Endpoint) -> Option<&HostPort> {
+        let configured = match name {
+            Endpoint::Client => &self.listener.client.advertised,
+            Endpoint::Internal => &self.listener.internal.advertised,
+            Endpoint::Http => &self.listener.http.advertised,
+            Endpoint::Kafka => &self.kafka.advertised,
+            Endpoint::Amqp | Endpoint::Sqs | Endpoint::Console | Endpoint::Registry => &None,
+        };
+        configured.as_ref().or_else(|| {
             let mine = self.initial_brokers.iter().find(|one| one.id == self.broker());
-            mine.filter(|_| name == ListenerName::Internal).map(|one| &one.address)
+            mine.filter(|_| name == Endpoint::Internal).map(|one| &one.address)
         })
     }
 
-    /// Formats the effective configuration as a file that [`Config::load`] accepts. A secret, such
-    /// as the login in `remote.proxy`, is printed as `***`.
-    #[must_use]
-    pub fn print(&self) -> String {
-        toml::to_string(self).expect("every value can be serialized as TOML")
-    }
 
     /// The address at which the other brokers reach this one, unless its port is chosen at startup.
     pub(crate) fn internal_address(&self) -> &HostPort {
-        self.advertised(ListenerName::Internal).unwrap_or(&self.listener.internal.bind)
+        self.advertised(Endpoint::Internal).unwrap_or(&self.listener.internal.bind)
     }
 
     /// Whether `initial_brokers` lists this broker. Any other broker joins an existing cluster.

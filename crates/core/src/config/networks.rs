@@ -1,29 +1,25 @@
 //! The `network` section: further gRPC and Kafka listeners, whose clients get other addresses.
 
-use serde::Serialize;
 
-use super::{HostPort, ListenerConfig, ListenerTls, Proxies, Settings};
+use super::{HostPort, ListenerConfig, ListenerTls, Proxies, Config};
 use crate::endpoint::{Endpoint, ListenerId};
 use crate::limits::NETWORKS_MAX;
 
 const NAME_BYTES_MAX: usize = 32;
 
 /// The keys in one section `network.NAME.client` or `network.NAME.kafka`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NetworkListener {
     /// The network and the protocol.
-    #[serde(skip)]
     pub id: ListenerId,
     /// The address to listen on, which is required.
     pub bind: Option<HostPort>,
     /// The address that the network's clients are told to connect to. Defaults to `bind`.
     pub advertised: Option<HostPort>,
     /// The load balancers that use the PROXY protocol.
-    #[serde(skip_serializing_if = "Proxies::is_empty")]
     pub proxy_from: Proxies,
     /// The keys in its `tls` section.
-    #[serde(skip)]
     pub tls: ListenerTls,
 }
 
@@ -71,7 +67,7 @@ pub(super) fn split(name: &str, separator: char) -> Option<(ListenerId, &str)> {
     Some((ListenerId::new(endpoint, Some(network.into())), key))
 }
 
-impl Settings {
+impl Config {
     /// Returns a network's listener, after adding it if it is new. The list stays sorted by section.
     pub(super) fn network_listener_mut(&mut self, id: &ListenerId) -> &mut NetworkListener {
         let found = self.networks.binary_search_by_key(&id.section(), |it| it.id.section());
@@ -99,13 +95,13 @@ mod tests {
     use super::*;
     use crate::config::{ConfigError, TlsMode};
 
-    fn load(text: &str, variables: &[(&str, &str)]) -> Result<Settings, ConfigError> {
+    fn load(text: &str, variables: &[(&str, &str)]) -> Result<Config, ConfigError> {
         let file = tempfile::NamedTempFile::new().unwrap();
         let base = "broker_id = 1\ndata_dir = 'd'\ninitial_brokers = ['1@h:7171']\n";
         let has_base = text.contains("broker_id");
         std::fs::write(&file, format!("{}{text}", if has_base { "" } else { base })).unwrap();
         let variables = variables.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        Settings::load(Some(file.path()), variables)
+        Config::load(Some(file.path()), variables)
     }
 
     #[test]

@@ -3,15 +3,18 @@
 use std::fmt::Write as _;
 
 use super::keys::{KEYS, Key, NETWORK_KEYS};
-use super::{Config, NetworkListener, Settings};
+use super::{Config, NetworkListener};
+
+/// The sections that are printed even if they have only defaults.
+const ALWAYS: [&str; 10] = ["", "listener.client", "listener.internal", "listener.http", "limits", "raft", "storage", "replicas", "groups", "log"];
 
 /// The keys of each section, in the order of the table.
 #[derive(Default)]
 struct Sections(Vec<(String, String)>);
 
-pub(super) fn print(settings: &Settings) -> String {
+pub(super) fn print(settings: &Config) -> String {
     let mut sections = Sections::default();
-    sections.add("", KEYS, settings, &Settings::default());
+    sections.add("", KEYS, settings, &Config::default());
     for listener in &settings.networks {
         let prefix = format!("{}.", listener.id.section());
         sections.add(&prefix, NETWORK_KEYS, listener, &NetworkListener::new(listener.id.clone()));
@@ -24,13 +27,9 @@ pub(super) fn print(settings: &Settings) -> String {
 }
 
 impl Sections {
-    /// Adds the keys of [`Config`], the keys that differ from their defaults, and the other keys of
-    /// the later sections that those are in. So an older broker accepts the file unless it sets a
-    /// newer key.
+    /// Adds the keys that every broker uses, the keys that differ from their defaults, and the other
+    /// keys of the sections that those are in.
     fn add<T>(&mut self, prefix: &str, keys: &[Key<T>], values: &T, defaults: &T) {
-        let config = toml::Value::try_from(Config::default()).expect("the defaults are TOML");
-        let is_in_config =
-            |name: &str| name.split('.').try_fold(&config, toml::Value::get).is_some();
         let is_set = |key: &&Key<T>| (key.show)(values) != (key.show)(defaults);
         let set =
             Vec::from_iter(keys.iter().filter(is_set).map(|key| format!("{prefix}{}", key.name)));
@@ -41,9 +40,8 @@ impl Sections {
                 other.starts_with(&format!("{section}."))
                     || section == "kafka" && other == "listener.kafka.bind"
             };
-            let is_in_used_section =
-                !is_in_config(section) && short != "client_auth" && set.iter().any(is_in_section);
-            if (is_in_config(&name) || is_set(&key) || is_in_used_section)
+            let is_in_used_section = short != "client_auth" && set.iter().any(is_in_section);
+            if (ALWAYS.contains(&section) || is_set(&key) || is_in_used_section)
                 && !(key.show)(values).is_empty()
             {
                 writeln!(self.of(section), "{short} = {}", (key.to_toml)(values))
@@ -95,15 +93,10 @@ mod tests {
         toml::Value::Table(text.parse().unwrap())
     }
 
-    #[test]
-    fn the_defaults_are_printed_as_the_first_release_printed_them() {
-        let config = Config { data_dir: "d".into(), ..Config::default() };
-        assert_eq!(parse(&print(&config.clone().into())), parse(&config.print()));
-    }
 
     #[test]
     fn the_kafka_section_is_printed_if_its_listener_is_on() {
-        let mut settings = Settings::default();
+        let mut settings = Config::default();
         settings.kafka.bind = "h:1".parse().ok();
         assert_eq!(parse(&print(&settings))["kafka"]["default_partitions"], 1.into());
     }
@@ -112,7 +105,7 @@ mod tests {
     fn every_key_is_printed_once_it_is_set_and_reads_back() {
         let hash = "ab".repeat(32);
         for key in KEYS {
-            let mut settings = Settings::default();
+            let mut settings = Config::default();
             let default = (key.show)(&settings);
             let mut samples = SAMPLES.into_iter().chain([hash.as_str()]);
             let is_set = samples
@@ -120,24 +113,21 @@ mod tests {
             assert!(is_set, "no sample suits {}", key.name);
             let printed = parse(&print(&settings));
             let text = lookup(&printed, key).and_then(super::super::load::as_text).expect(key.name);
-            let mut again = Settings::default();
+            let mut again = Config::default();
             assert!((key.put)(&mut again, &text), "{} = {text}", key.name);
             assert_eq!(again, settings, "{}", key.name);
         }
     }
 
     #[test]
-    fn a_later_section_is_printed_whole_and_a_later_key_alone() {
-        let mut settings = Settings::default();
+    fn an_optional_section_is_printed_whole_once_it_is_used() {
+        let mut settings = Config::default();
         settings.kafka.default_partitions = 3;
-        settings.replacement.is_automatic = true;
+        settings.replicas.auto_replace = true;
         let printed = parse(&print(&settings));
         assert_eq!(printed["kafka"]["default_partitions"].as_integer(), Some(3));
         assert_eq!(printed["kafka"]["auto_create_topics"].as_bool(), Some(true));
         assert_eq!(printed["replicas"]["auto_replace"].as_bool(), Some(true));
-        assert_eq!(
-            (printed["replicas"].get("respread_after"), printed.get("remote")),
-            (None, None)
-        );
+        assert_eq!(printed.get("remote"), None);
     }
 }

@@ -3,9 +3,8 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use serde::{Serialize, Serializer};
 
-use super::Settings;
+use super::Config;
 use super::values::{Value, toml_list};
 use crate::endpoint::{Endpoint, ListenerId};
 
@@ -15,13 +14,19 @@ pub struct Proxies(Vec<IpNet>);
 
 /// The key `proxy_from` of each listener on the default network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ProxyConfig {
-    pub(super) client: Proxies,
-    pub(super) kafka: Proxies,
-    pub(super) amqp: Proxies,
-    pub(super) sqs: Proxies,
-    pub(super) console: Proxies,
-    pub(super) registry: Proxies,
+pub struct ProxyConfig {
+    /// `listener.client.proxy_from`.
+    pub client: Proxies,
+    /// `listener.kafka.proxy_from`.
+    pub kafka: Proxies,
+    /// `listener.amqp.proxy_from`.
+    pub amqp: Proxies,
+    /// `listener.sqs.proxy_from`.
+    pub sqs: Proxies,
+    /// `listener.console.proxy_from`.
+    pub console: Proxies,
+    /// `listener.registry.proxy_from`.
+    pub registry: Proxies,
 }
 
 impl Proxies {
@@ -38,7 +43,7 @@ impl Proxies {
     }
 }
 
-impl Settings {
+impl Config {
     /// The load balancers whose connections to a listener begin with a PROXY protocol header.
     #[must_use]
     pub fn proxies_of(&self, id: &ListenerId) -> Proxies {
@@ -78,11 +83,6 @@ impl Value for Proxies {
     }
 }
 
-impl Serialize for Proxies {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(IpNet::to_string))
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::keys::{KEYS, Key, NETWORK_KEYS, variable_of};
-use super::{NetworkListener, Settings};
+use super::{NetworkListener, Config};
 use crate::endpoint::Endpoint;
 
 const HEAD: &str = "# Broker configuration
@@ -27,7 +27,7 @@ effective configuration. This page is generated from the code.
 #[must_use]
 pub fn reference() -> String {
     let mut page = HEAD.to_owned();
-    write_rows(&mut page, "", KEYS, &Settings::default());
+    write_rows(&mut page, "", KEYS, &Config::default());
     let listener = NetworkListener::new(Endpoint::Client.into());
     write_rows(&mut page, "network.NAME.PROTOCOL.", NETWORK_KEYS, &listener);
     page
@@ -69,9 +69,9 @@ mod tests {
     #[test]
     fn defaults_are_within_their_own_bounds() {
         for key in KEYS {
-            let shown = (key.show)(&Settings::default());
+            let shown = (key.show)(&Config::default());
             let given = key.required || shown.is_empty();
-            assert!(given || (key.put)(&mut Settings::default(), &shown), "{} = {shown}", key.name);
+            assert!(given || (key.put)(&mut Config::default(), &shown), "{} = {shown}", key.name);
         }
     }
 }

@@ -2,21 +2,18 @@
 
 use std::path::PathBuf;
 
-use serde::{Serialize, Serializer};
 use tidelog_remote::{CloudConfig, Proxy};
 
 use super::values::Value;
 use super::{ByteSize, Span, read_text};
 
 /// The object store, and how a broker uses it. `docs/config.md` describes each key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RemoteConfig {
     /// The bucket and the prefix, or the directory.
     pub url: Option<String>,
     /// The store of the cluster whose restore this one rehearses.
-    #[doc(hidden)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub rehearsal_url: Option<String>,
     /// The server's address, if it is not the cloud's own.
     pub endpoint: Option<String>,
@@ -26,8 +23,7 @@ pub struct RemoteConfig {
     pub credentials: Option<String>,
     /// The CA certificates for the server.
     pub ca: Option<PathBuf>,
-    /// The HTTP proxy. It is serialized without its login.
-    #[serde(serialize_with = "serialize_proxy", skip_serializing_if = "Option::is_none")]
+    /// The HTTP proxy.
     pub proxy: Option<Proxy>,
     /// The KMS key with which S3 encrypts uploads.
     pub kms_key: Option<String>,
@@ -129,6 +125,3 @@ impl Value for Proxy {
     }
 }
 
-fn serialize_proxy<S: Serializer>(proxy: &Option<Proxy>, serializer: S) -> Result<S::Ok, S::Error> {
-    proxy.as_ref().map(ToString::to_string).serialize(serializer)
-}

@@ -3,26 +3,23 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use serde::{Serialize, Serializer};
 use tidelog_auth::token::TokenHash;
 use tidelog_types::acl::{ANY_USER, validate_principal};
 use tidelog_types::user::ANONYMOUS_USER;
 
 use super::values::{Value, toml_list, words};
-use super::{HostPort, ListenerTls, Settings, TlsMode};
+use super::{HostPort, ListenerTls, Config, TlsMode};
 use crate::endpoint::{Endpoint, ListenerId};
 
 /// The keys in `security`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SecurityConfig {
     /// Whether the broker checks credentials and ACLs.
     pub authorization: AuthorizationMode,
     /// The hashes of the tokens that authenticate as `User:admin`.
-    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "serialize_hashes")]
     pub admin_token_sha256: Vec<TokenHash>,
     /// Other principals to which ACLs and quotas don't apply.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub admins: Vec<String>,
     /// Whether a client without credentials is admitted as `User:ANONYMOUS`.
     pub anonymous_clients: bool,
@@ -33,7 +30,6 @@ pub struct SecurityConfig {
     /// Whether the operator accepts listeners that are open to the network.
     pub insecure: bool,
     /// The keys in `security.oidc`.
-    #[serde(skip_serializing_if = "OidcConfig::is_unset")]
     pub oidc: OidcConfig,
 }
 
@@ -53,7 +49,7 @@ impl Default for SecurityConfig {
 }
 
 /// The OIDC provider whose access tokens the broker accepts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OidcConfig {
     /// The required `iss` claim. Without one, the broker accepts no JWTs.
@@ -144,7 +140,7 @@ impl OidcConfig {
     }
 }
 
-impl Settings {
+impl Config {
     /// Describes the first key that is missing, or a listener that would defeat the others.
     pub(super) fn security_problem(&self) -> Option<String> {
         let security = &self.security;
@@ -197,9 +193,6 @@ pub(crate) fn is_loopback(address: &HostPort) -> bool {
     address.host == "localhost" || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-fn serialize_hashes<S: Serializer>(hashes: &[TokenHash], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(hashes.iter().map(ToString::to_string))
-}
 
 impl Value for Vec<TokenHash> {
     const TYPE: &'static str = "list of SHA-256 hashes";
@@ -255,17 +248,17 @@ impl Value for Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{ConfigError, Settings};
+    use crate::config::{ConfigError, Config};
 
     const ADMINS: &str = "SECURITY_ADMINS=User:CN=a,O=b,Group:oidc:ops";
 
-    fn load(keys: &str) -> Result<Settings, ConfigError> {
+    fn load(keys: &str) -> Result<Config, ConfigError> {
         let keys = format!("BROKER_ID=1 DATA_DIR=d INITIAL_BROKERS=1@h:7171 {keys}");
         let variable = |pair: &str| {
             let (name, value) = pair.split_once('=').unwrap();
             (format!("TIDELOG_{name}"), value.to_owned())
         };
-        Settings::load(None, keys.split(' ').map(variable))
+        Config::load(None, keys.split(' ').map(variable))
     }
 
     #[test]
@@ -310,6 +303,6 @@ mod tests {
         assert_eq!(settings.security.admins, ["User:CN=a,O=b", "Group:oidc:ops"]);
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, settings.print()).unwrap();
-        assert_eq!(Settings::load(Some(file.path()), std::iter::empty()), Ok(settings));
+        assert_eq!(Config::load(Some(file.path()), std::iter::empty()), Ok(settings));
     }
 }

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use serde::Serialize;
 
 use super::values::{Value, words};
 use crate::endpoint::{Endpoint, ListenerId};
@@ -37,23 +36,19 @@ impl TlsConfig {
 }
 
 /// The TLS settings of one listener. All files are PEM.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListenerTls {
     /// Whether the listener accepts TLS, plaintext or both.
     pub mode: TlsMode,
     /// The listener's certificate, followed by any intermediate CAs.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cert: Option<PathBuf>,
     /// The certificate's private key.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
     /// The CAs that sign the certificates of this listener's clients. On the internal listener,
     /// those clients are the other brokers.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_ca: Option<PathBuf>,
     /// Whether clients need a certificate. The internal listener ignores this and always needs one.
-    #[serde(skip_serializing_if = "ClientAuth::is_none")]
     pub client_auth: ClientAuth,
 }
 
@@ -149,16 +144,16 @@ impl ClientAuth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{ConfigError, Settings};
+    use crate::config::{ConfigError, Config};
 
-    fn load(keys: &str) -> Result<Settings, ConfigError> {
+    fn load(keys: &str) -> Result<Config, ConfigError> {
         let base = "BROKER_ID=1 DATA_DIR=d INITIAL_BROKERS=1@h:7171".split(' ').map(str::to_owned);
         let keys = keys.split(' ').map(|pair| format!("LISTENER_{pair}"));
         let variable = |pair: String| {
             let (name, value) = pair.split_once('=').unwrap();
             (format!("TIDELOG_{name}"), value.to_owned())
         };
-        Settings::load(None, base.chain(keys).map(variable))
+        Config::load(None, base.chain(keys).map(variable))
     }
 
     #[test]
@@ -222,7 +217,7 @@ mod tests {
             ("TIDELOG_TLS_KEY", "client.key"),
         ];
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
-        assert_eq!(Settings::load(None, variables).unwrap().tls, TlsConfig::default());
+        assert_eq!(Config::load(None, variables).unwrap().tls, TlsConfig::default());
     }
 
     #[test]
@@ -235,6 +230,6 @@ mod tests {
                 .unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, settings.print()).unwrap();
-        assert_eq!(Settings::load(Some(file.path()), std::iter::empty()), Ok(settings));
+        assert_eq!(Config::load(Some(file.path()), std::iter::empty()), Ok(settings));
     }
 }

@@ -10,9 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_proto::v1::{
-    CommandRequest, Error, RequestReplacementRequest, RequestReplacementResponse,
-};
+use tidelog_proto::v1::{CommandRequest, Error, RequestReplacementRequest, RequestReplacementResponse};
 use tidelog_state::metadata::{Broker, Command, Machine};
 use tidelog_types::{BrokerId, ErrorCode, Incarnation, LogIndex, NodeId, RaftGroupId};
 use tokio::sync::{Mutex, broadcast};
@@ -96,7 +94,7 @@ pub(crate) async fn request(
     let address = cluster.address(known.id, &Endpoint::Internal.into()).unwrap_or_default();
     let admitted = if known.was_admitted_with(token) {
         Ok(known.incarnation)
-    } else if !core.config.replacement.is_automatic {
+    } else if !core.config.replicas.auto_replace {
         check_not_running(cluster, &known).and(Err(invalid("an operator must approve it")))
     } else if address != request.address {
         // Another machine with a duplicate id must not take over while the real broker restarts.

@@ -13,7 +13,6 @@ use crate::{Error, Session};
 
 /// The offset that [`Session::look_up`] is to find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Lookup {
     /// The log start offset.
     Earliest,
@@ -27,16 +26,13 @@ pub enum Lookup {
     /// this is the start offset of the oldest recorded epoch.
     EpochEnd(Term),
     /// The first offset on the leader's disk (KIP-405).
-    #[doc(hidden)]
     EarliestLocal,
     /// The last offset in the object store (KIP-1005).
-    #[doc(hidden)]
     LatestTiered,
 }
 
 /// The result of a [`Lookup`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Found {
     /// The offset.
     pub offset: Offset,

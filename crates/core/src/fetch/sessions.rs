@@ -26,13 +26,8 @@ impl FetchSessions {
     }
 
     /// Returns a reservation of zero bytes for a new session, to pass to [`Self::resize`].
-    pub fn empty_reservation(&self) -> Reservation {
-        self.memory.empty()
-    }
-
-    /// Like [`Self::empty_reservation`], charged to the caller's connection.
-    #[doc(hidden)]
-    pub fn empty_reservation_of(&self, caller: &Session) -> Reservation {
+    /// It is charged to the caller's connection.
+    pub fn empty_reservation(&self, caller: &Session) -> Reservation {
         self.memory.empty().charged_to(caller.account(), Limit::FetchSessions)
     }
 
@@ -91,7 +86,7 @@ mod tests {
         let each = limits::FETCH_SESSION_PARTITION_BYTES;
         let clients = ClientMemory::new(16 * each, Budget::new(10 * each), Arc::default());
         let sessions = FetchSessions::new(Arc::clone(&clients));
-        let (mut first, mut second) = (sessions.empty_reservation(), sessions.empty_reservation());
+        let (mut first, mut second) = (sessions.memory.empty(), sessions.memory.empty());
         assert!(sessions.resize(&mut first, 24));
         assert_eq!(clients.used(), 14 * each);
         assert!(!sessions.resize(&mut second, 5));
@@ -107,7 +102,7 @@ mod tests {
         let mut held = Vec::new();
         for budget in [sessions.new_share(), sessions.new_share()] {
             let mut share = budget.empty();
-            let mut memory = sessions.empty_reservation();
+            let mut memory = sessions.memory.empty();
             assert!(sessions.resize_share(&mut share, 30) && sessions.resize(&mut memory, 30));
             assert!(!sessions.resize_share(&mut budget.empty(), 1));
             held.push(memory);

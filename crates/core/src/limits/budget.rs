@@ -102,7 +102,6 @@ impl Reservation {
     }
 
     /// An empty reservation in the same budget, for the same connection.
-    #[doc(hidden)]
     #[must_use]
     pub fn sibling(&self) -> Self {
         Self { budget: Arc::clone(&self.budget), bytes: 0, owner: self.owner.clone() }

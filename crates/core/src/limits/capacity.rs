@@ -12,7 +12,6 @@ macro_rules! limits {
         /// A limit on a shared resource. [`LimitLog`](super::LimitLog) gives each one its error, its
         /// warning, its metric and its line in `cluster health`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum Limit {
             $(#[doc = concat!("The ", $subject, ".")] $variant,)*
         }

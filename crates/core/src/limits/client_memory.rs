@@ -79,7 +79,6 @@ impl ClientMemory {
     }
 
     /// A handle with a new account.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_connection(&self) -> Arc<Self> {
         Arc::new(Self {
@@ -93,7 +92,6 @@ impl ClientMemory {
     }
 
     /// The account that this handle charges.
-    #[doc(hidden)]
     #[must_use]
     pub const fn account(&self) -> &Arc<Account> {
         &self.account
@@ -130,7 +128,6 @@ impl ClientMemory {
     ///
     /// # Errors
     /// Well before the memory is low, so that the running connections keep their room.
-    #[doc(hidden)]
     pub fn hold_connection(&self, bytes: usize) -> Result<Reservation, Error> {
         let max = self.held.limit();
         self.leave_free(bytes, max / LOW_DIVISOR + max / RUNNING_DIVISOR)?;
@@ -141,7 +138,6 @@ impl ClientMemory {
     ///
     /// # Errors
     /// Also if the client is restrained, and would leave the others too little.
-    #[doc(hidden)]
     pub fn hold_stream(&self, bytes: usize) -> Result<Reservation, Error> {
         self.leave_free(bytes, self.headroom())?;
         self.hold(bytes)

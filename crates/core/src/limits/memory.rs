@@ -1,11 +1,7 @@
 //! Derives a broker's maximum memory use and open files from its limits.
 
-use super::{
-    DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX,
-    SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX,
-    VALIDATIONS_MIN,
-};
-use crate::config::{Config, Settings, TlsMode};
+use super::{DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX, SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX, VALIDATIONS_MIN};
+use crate::config::{Config, TlsMode};
 use crate::endpoint::Endpoint;
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
@@ -57,9 +53,9 @@ pub(super) fn default_client_bytes(config: &Config) -> u64 {
 }
 
 /// The effective value of `limits.client_bytes`.
-pub(crate) fn client_bytes(settings: &Settings) -> u64 {
+pub(crate) fn client_bytes(settings: &Config) -> u64 {
     settings
-        .capacity
+        .limits
         .client_bytes
         .map_or_else(|| default_client_bytes(settings) + tls_bytes(settings), |bytes| bytes.0)
 }
@@ -76,7 +72,7 @@ pub(crate) const SUBSCRIPTION_BYTES: usize =
 /// The maximum memory use of a broker with these settings, in bytes, if topics keep the default
 /// `max.message.bytes`. Each hosted replica adds [`MEMORY_PER_REPLICA`].
 #[must_use]
-pub fn total_memory_bytes_max(settings: &Settings) -> u64 {
+pub fn total_memory_bytes_max(settings: &Config) -> u64 {
     let amqp_transactions = settings.amqp.bind.as_ref().map(|_| settings.limits.receive_bytes.0);
     let fetch_sessions = settings.kafka.bind.as_ref().map(|_| settings.limits.fetch_bytes.0);
     memory_bytes_max(settings) - default_client_bytes(settings)
@@ -87,7 +83,7 @@ pub fn total_memory_bytes_max(settings: &Settings) -> u64 {
 }
 
 /// What TLS adds to the default of `limits.client_bytes`.
-fn tls_bytes(settings: &Settings) -> u64 {
+fn tls_bytes(settings: &Config) -> u64 {
     let (mut clients, mut others) = (0, 0);
     for (id, _) in settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off) {
         match id.endpoint {

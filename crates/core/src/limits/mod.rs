@@ -8,7 +8,6 @@ mod backoff;
 pub(crate) mod budget;
 mod capacity;
 pub(crate) mod client_memory;
-mod deprecated;
 pub(crate) mod fair;
 mod log;
 mod memory;
@@ -18,7 +17,6 @@ use std::time::Duration;
 
 pub use backoff::Backoff;
 pub use capacity::Limit;
-pub use deprecated::*;
 pub use log::LimitLog;
 pub use memory::{
     MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,

@@ -1,10 +1,7 @@
 //! `ReplaceBroker`, and the part of `ClusterHealth` that reports the brokers that have lost their
 //! disks. The controller decides on a replacement: see `controller::replacement`.
 
-use tidelog_proto::v1::{
-    ApproveReplacementRequest, ApproveReplacementResponse, BrokerReplacement,
-    ClusterHealthResponse, Error, HealthStatus, ReplaceBrokerRequest, ReplaceBrokerResponse,
-};
+use tidelog_proto::v1::{ApproveReplacementRequest, ApproveReplacementResponse, BrokerReplacement, ClusterHealthResponse, Error, HealthStatus, ReplaceBrokerRequest, ReplaceBrokerResponse};
 use tidelog_state::metadata::{Broker, Machine, Partition};
 use tidelog_types::{BrokerId, ErrorCode, NodeId, RaftGroupId};
 
@@ -103,7 +100,7 @@ fn advice_while_waiting(
              `tidelog partition unsafe-recover --all --from {} --dry-run`",
             cluster.me.broker
         )
-    } else if core.config.replacement.is_automatic {
+    } else if core.config.replicas.auto_replace {
         format!(
             "the controller replaces it once all its Raft groups have a quorum without it. \
              `tidelog cluster replace {id}` names any obstacle"

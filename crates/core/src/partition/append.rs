@@ -24,7 +24,6 @@ const ACK_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The acknowledgement of a batch.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Ack {
     /// Where and when the batch was appended.
     pub appended: Appended,
@@ -82,12 +81,15 @@ impl QueuedBatch {
         let pending = match (writer, base_offset) {
             (Writer::Mirror(revision), _) => partition.enqueue_mirrored(revision, batch, memory),
             _ if rules.is_transactional => {
-                partition.enqueue_transactional_from(batch, number, first_sequence, memory)
+                partition.enqueue_transactional(batch, number, first_sequence, memory)
             }
             (_, Some(base_offset)) => {
                 partition.enqueue_at(base_offset, batch.into_bytes(), info, memory)
             }
-            (_, None) => partition.enqueue_from(batch, first_sequence, memory),
+            (_, None) => {
+let info = batch.info();
+partition.enqueue(batch.into_bytes(), info, first_sequence, memory)
+}
         };
         let pending = pending.map_err(|err| propose_error(core, &cluster, replica.group, &err))?;
         let queued_at = Instant::now();

@@ -9,7 +9,6 @@ use crate::{Budget, Error, Reservation};
 
 /// Why a batch was not appended.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct AppendError {
     /// The error for the whole batch.
     pub error: Error,
@@ -28,7 +27,6 @@ struct Details {
 
 /// A record that breaks a rule of its topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordError {
     /// The position of the record in its batch, counted from zero.
     pub index: u32,

@@ -91,7 +91,7 @@ impl Appender {
         acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended).err_into()
     }
 
-    /// Waits until the caller is within its quota, which [`Appender::append_with_record_errors`]
+    /// Waits until the caller is within its quota, which [`Appender::append_when_ready`]
     /// only charges.
     ///
     /// # Errors
@@ -100,35 +100,13 @@ impl Appender {
         self.session.wait_for_quota(QuotaKey::ProduceRate, deadline).await
     }
 
-    /// Like [`Appender::append_with_record_errors`], but the error does not name the invalid records.
-    #[deprecated(note = "use `append_with_record_errors`")]
-    pub async fn append_when_ready(
-        &mut self,
-        at: PartitionRef<'_>,
-        batch: Bytes,
-        transaction: Option<InTransaction<'_>>,
-        deadline: Instant,
-    ) -> BoxFuture<'static, Result<Ack, Error>> {
-        self.append_with_record_errors(at, batch, transaction, deadline).await.err_into().boxed()
-    }
+
 
     /// Like [`Appender::append`], but retries until `deadline` while a memory or queue limit
     /// rejects the batch. Once the batch is queued or has failed, returns a future for its
-    /// acknowledgement. The error names any invalid records.
-    pub async fn append_with_record_errors(
-        &mut self,
-        at: PartitionRef<'_>,
-        batch: Bytes,
-        transaction: Option<InTransaction<'_>>,
-        deadline: Instant,
-    ) -> BoxFuture<'static, Result<Ack, AppendError>> {
-        self.append_from(at, batch, transaction, FirstSequence::Zero, deadline).await
-    }
-
-    /// Like [`Appender::append_with_record_errors`], but a producer that the partition does not
+    /// acknowledgement. The error names any invalid records. A producer that the partition does not
     /// know may begin at `start`.
-    #[doc(hidden)]
-    pub async fn append_from(
+    pub async fn append_when_ready(
         &mut self,
         at: PartitionRef<'_>,
         batch: Bytes,
@@ -152,7 +130,6 @@ impl Appender {
     }
 
     /// Whether this broker leads the partition, and does not know the producer there.
-    #[doc(hidden)]
     pub async fn is_unknown(
         &self,
         at: PartitionRef<'_>,

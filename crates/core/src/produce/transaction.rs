@@ -12,7 +12,6 @@ use crate::{Error, Session};
 
 /// The transaction that a produce request names.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct InTransaction<'a> {
     /// The transactional id.
     pub id: &'a str,

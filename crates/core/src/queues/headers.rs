@@ -22,7 +22,6 @@ pub(super) const HISTORY: &str = "dlq.history";
 /// How often one queue has dead-lettered a record for one reason, like an entry of RabbitMQ's
 /// `x-death`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Death {
     /// The queue's name.
     pub queue: String,

@@ -52,7 +52,6 @@ pub use self::headers::{CC, Death, EXCHANGE, deaths, is_made_up};
 pub(crate) use self::headers::{digest, made_up_id, without_dead_letter_headers};
 pub(crate) use self::names::{exchange_resource, group_name, topic_name};
 pub(crate) use self::owners::{OwnerGuard, delete_orphans};
-#[doc(hidden)]
 pub use self::redrive_sources::RedriveSources;
 pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};

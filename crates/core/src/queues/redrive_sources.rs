@@ -14,7 +14,6 @@ use crate::Error;
 const ATTRIBUTE: &str = "sqs.RedriveAllowPolicy";
 
 /// A parsed `RedriveAllowPolicy`.
-#[doc(hidden)]
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RedriveSources {

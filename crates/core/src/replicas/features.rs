@@ -15,7 +15,7 @@ pub(crate) async fn enable(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
     // An older version would forget producers that can still retry.
     if reaches(&cluster, FeatureLevel::PRODUCERS).await {
-        cluster.node.set_producers_max(core.config.capacity.producers_per_partition);
+        cluster.node.set_producers_max(core.config.limits.producers_per_partition);
     }
     // An older version would install a snapshot without its records.
     if reaches(&cluster, FeatureLevel::MERGING).await {

@@ -6,7 +6,6 @@ use crate::Error;
 
 /// Why the registry refused a request. Each value is the error code of Confluent's REST API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Problem {
     /// The subject does not exist.
     SubjectNotFound = 40401,
@@ -46,7 +45,6 @@ pub enum Problem {
 
 /// A failed call to the registry.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct RegistryError {
     /// The registry's reason. `None` for an error that any call can have, such as a timeout.
     pub problem: Option<Problem>,

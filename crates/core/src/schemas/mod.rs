@@ -50,7 +50,6 @@ pub struct Registry<'a> {
 
 /// A version of a subject.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Version {
     /// The subject.
     pub subject: String,

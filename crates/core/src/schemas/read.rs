@@ -19,7 +19,6 @@ type Settings = (SubjectSettings, Compatibility, RegistryMode);
 
 /// Whether a read includes soft-deleted versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Deleted {
     /// It does not.
     Hidden,

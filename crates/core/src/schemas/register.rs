@@ -26,7 +26,6 @@ const REFERENCE_NAME_BYTES_MAX: usize = 1_024;
 
 /// The id and the version that a schema had in another registry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Import {
     /// The id.
     pub id: Option<SchemaId>,

@@ -53,7 +53,6 @@ pub struct Authenticator {
 }
 
 /// The place of a connection that was accepted beyond a limit, to learn whose it is.
-#[doc(hidden)]
 pub trait Probation: std::fmt::Debug + Send + Sync {
     /// Gives the connection a regular place, unless it has one.
     ///
@@ -141,7 +140,6 @@ impl Authenticator {
 
     /// Like [`Self::register`], for a connection that has its `memory` already. With `probation`, a login
     /// succeeds only once the connection has a regular place.
-    #[doc(hidden)]
     #[must_use]
     pub fn register_with(
         &mut self,
@@ -164,7 +162,6 @@ impl Authenticator {
     }
 
     /// The memory that is charged to this connection.
-    #[doc(hidden)]
     #[must_use]
     pub fn client_memory(&self) -> &Arc<ClientMemory> {
         self.connection.as_ref().map_or(self.core.client_memory(), |it| it.memory())

@@ -120,10 +120,9 @@ impl Core {
     }
 
     /// Whether the operator has stated that the disks are encrypted.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_encrypted_disks(&self) -> bool {
-        self.config.encrypted_disks
+        self.config.storage.encrypted_disks
     }
 
     /// The security tables. Fails with a retriable error until the broker has caught up.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::custody::Intent;
 use super::{StoreError, call_failed, failed};
 use crate::cluster::Cluster;
-use crate::{Core, Settings};
+use crate::{Core, Config};
 
 /// How many small requests one task sends at once.
 const CONCURRENCY: usize = 16;
@@ -50,7 +50,7 @@ pub(crate) fn open_bucket(core: &Core, cluster_id: &str) -> io::Result<Option<Ar
 /// # Errors
 /// The step that has failed, and why.
 #[inline(never)]
-pub fn probe_remote(settings: &Settings) -> BoxFuture<'_, Result<(), String>> {
+pub fn probe_remote(settings: &Config) -> BoxFuture<'_, Result<(), String>> {
     let probe = async {
         let config = settings.remote.cloud().ok_or_else(|| failed("remote.url is not set"))?;
         let bucket =

@@ -6,10 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use tidelog_raft::BoxedIo;
-use tidelog_tls::{
-    ALPN_GRPC, BrokerTls, Certificate, Chain, ClientCheck, HANDSHAKE_BYTE, KeyFiles, ServerTls,
-    format_time,
-};
+use tidelog_tls::{ALPN_GRPC, BrokerTls, Certificate, Chain, ClientCheck, HANDSHAKE_BYTE, KeyFiles, ServerTls, format_time};
 use tidelog_types::sync::MutexExt;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
@@ -17,7 +14,7 @@ use tracing::{debug, error, info, warn};
 
 use super::PeerCertificate;
 use super::warnings::Warnings;
-use crate::config::{ClientAuth, ListenerTls, Settings, TlsMode};
+use crate::config::{ClientAuth, ListenerTls, Config, TlsMode};
 use crate::counters::{Counter, Gauge};
 use crate::{Endpoint, GaugeGuard, ListenerId, StartError, limits};
 
@@ -57,7 +54,7 @@ pub enum Negotiated {
 
 impl TlsListener {
     /// Reads the files of each listener that uses TLS, which blocks.
-    pub fn read_all(settings: &Settings) -> impl Iterator<Item = Result<Self, StartError>> {
+    pub fn read_all(settings: &Config) -> impl Iterator<Item = Result<Self, StartError>> {
         settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off).map(|(id, tls)| {
             let failed = |problem| match id.network {
                 None => StartError::Tls { endpoint: id.endpoint, problem },
@@ -113,7 +110,7 @@ impl TlsListener {
     /// Returns the advertised host if the certificate is not valid for it, so that clients would
     /// reject the broker. Other brokers don't check host names.
     #[must_use]
-    pub fn unnamed_host(&self, settings: &Settings) -> Option<String> {
+    pub fn unnamed_host(&self, settings: &Config) -> Option<String> {
         let redirects = matches!(self.name(), Endpoint::Client | Endpoint::Http | Endpoint::Kafka);
         let listener = settings.addresses_of(&self.id).filter(|_| redirects)?;
         let host = listener.advertised.unwrap_or(listener.bind).host;
@@ -219,7 +216,7 @@ impl TlsListener {
 
 impl Acceptor {
     fn read(name: Endpoint, config: &ListenerTls, broker: Option<u32>) -> Result<Self, String> {
-        // `Settings::check` has made sure that the required paths are set.
+        // `Config::check` has made sure that the required paths are set.
         let [cert, key, ca] =
             [&config.cert, &config.key, &config.client_ca].map(|it| it.clone().unwrap_or_default());
         let files = KeyFiles::new(&cert, key);

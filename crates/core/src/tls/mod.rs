@@ -20,7 +20,7 @@ use tracing::warn;
 use self::connector::TlsConnector;
 pub use self::listener::{Negotiated, TlsListener};
 use self::revocation::Revocations;
-use crate::config::{Settings, TlsMode};
+use crate::config::{Config, TlsMode};
 use crate::{Endpoint, Environment, ListenerId, StartError};
 
 /// The verified certificate of a connection's client, if it sent one. The gRPC front end attaches
@@ -50,7 +50,7 @@ impl Tls {
     ///
     /// # Errors
     /// If a certificate or key is unusable.
-    pub fn start(settings: &mut Settings, env: &mut Environment) -> Result<Self, StartError> {
+    pub fn start(settings: &mut Config, env: &mut Environment) -> Result<Self, StartError> {
         // Nothing else runs yet, so it doesn't matter that this blocks.
         let mut tls = Self::read(settings)?;
         for listener in &tls.listeners {
@@ -76,7 +76,7 @@ impl Tls {
         Arc::clone(self.plain.as_ref().unwrap_or(&env.node.connector))
     }
 
-    fn read(settings: &Settings) -> Result<Self, StartError> {
+    fn read(settings: &Config) -> Result<Self, StartError> {
         let listeners = TlsListener::read_all(settings).map(|listener| listener.map(Arc::new));
         Ok(Self { listeners: listeners.collect::<Result<_, _>>()?, ..Self::default() })
     }

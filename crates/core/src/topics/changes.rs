@@ -29,7 +29,6 @@ pub type ConfigChanges = Vec<(String, Option<String>)>;
 
 /// How the partitions of a new topic are assigned to brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Placement {
     /// The controller chooses the brokers.
     Automatic {
@@ -44,7 +43,6 @@ pub enum Placement {
 
 /// A topic that was created, or that passed validation.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct TopicInfo {
     /// The topic's id, or `None` if it was only validated.
     pub id: Option<TopicId>,

@@ -11,7 +11,6 @@ use crate::limits;
 
 /// What a change applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Target {
     /// The topic with this name, and no other.
     Topic(String),

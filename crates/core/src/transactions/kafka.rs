@@ -27,7 +27,6 @@ type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// The transaction that a Kafka request belongs to.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct TransactionRef<'a> {
     /// The transactional id.
     pub id: &'a str,

@@ -46,12 +46,10 @@ structs! {
     }
     /// [`CreateTopicsResponse`] with the tagged field that [`CreatableTopicResult`] lacks. Programs
     /// construct that struct, so it cannot get another field.
-    #[non_exhaustive]
     TaggedResponse {
         throttle_time_ms: i32 [2..],
         topics: Vec<TaggedResult>,
     }
-    #[non_exhaustive]
     TaggedResult {
         name: String,
         topic_id: Uuid [7..],

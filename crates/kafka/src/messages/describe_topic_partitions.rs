@@ -4,28 +4,23 @@ use crate::Uuid;
 use crate::schema::structs;
 
 structs! {
-    #[non_exhaustive]
     DescribeTopicPartitionsRequest {
         topics: Vec<TopicRequest>,
         response_partition_limit: i32 = 2000,
         cursor: Option<Cursor>,
     }
-    #[non_exhaustive]
     TopicRequest {
         name: String,
     }
-    #[non_exhaustive]
     Cursor {
         topic_name: String,
         partition_index: i32,
     }
-    #[non_exhaustive]
     DescribeTopicPartitionsResponse {
         throttle_time_ms: i32,
         topics: Vec<ResponseTopic>,
         next_cursor: Option<Cursor>,
     }
-    #[non_exhaustive]
     ResponseTopic {
         error_code: i16,
         name: Option<String>,
@@ -34,7 +29,6 @@ structs! {
         partitions: Vec<ResponsePartition>,
         topic_authorized_operations: i32 = i32::MIN,
     }
-    #[non_exhaustive]
     ResponsePartition {
         error_code: i16,
         partition_index: i32,

@@ -1,6 +1,6 @@
 //! `ListOffsets`, versions 0 to 9.
 
-use crate::old_fields::{ListedOffset, WantedTimestamp};
+use crate::old_fields::ListedOffset;
 use crate::schema::structs;
 
 structs! {
@@ -16,7 +16,8 @@ structs! {
     ListOffsetsPartition {
         partition_index: i32,
         current_leader_epoch: i32 [4..] = -1,
-        timestamp: i64 as WantedTimestamp,
+        timestamp: i64,
+        max_num_offsets: i32 [0..=0] = 1,
     }
     ListOffsetsResponse {
         throttle_time_ms: i32 [2..],

@@ -1,6 +1,5 @@
 //! `OffsetCommit`, versions 1 to 9.
 
-use crate::old_fields::CommittedOffset;
 use crate::schema::structs;
 
 structs! {
@@ -18,7 +17,8 @@ structs! {
     }
     OffsetCommitRequestPartition {
         partition_index: i32,
-        committed_offset: i64 as CommittedOffset,
+        committed_offset: i64,
+        commit_timestamp: i64 [1..=1] = -1,
         committed_leader_epoch: i32 [6..] = -1,
         committed_metadata: Option<String>,
     }

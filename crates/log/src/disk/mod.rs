@@ -67,14 +67,12 @@ pub trait Disk: Send + Sync + Debug + 'static {
 
     /// Like [`Disk::free_bytes`], with the file system's size and identity if they are known. A wrapper
     /// should forward this call.
-    #[doc(hidden)]
     fn measure(&self, dir: &Path) -> io::Result<Measurement> {
         Ok(Measurement { free: self.free_bytes(dir)?, used: None, file_system: 0 })
     }
 }
 
 /// The space on a file system.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Measurement {
     /// The bytes that this process may still write.
@@ -86,7 +84,6 @@ pub struct Measurement {
 }
 
 /// Where a read found its bytes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     /// All of them were in memory.
@@ -112,14 +109,12 @@ pub trait File: Send + Sync + Debug {
 
     /// Like [`File::read_new`], and tells whether the page cache had the bytes. A wrapper should
     /// forward this call.
-    #[doc(hidden)]
     fn read_traced(&self, bytes: usize, position: u64) -> io::Result<(Vec<u8>, Source)> {
         Ok((self.read_new(bytes, position)?, Source::Disk))
     }
 
     /// Starts reading a range into the page cache, without waiting for it. A wrapper should forward
     /// this call.
-    #[doc(hidden)]
     fn read_ahead(&self, _range: Range<u64>) {}
 
     /// Writes all the slices consecutively. After an error, any part may have been written.

@@ -198,7 +198,6 @@ impl Journal {
     ///
     /// Versions before feature level 26 cannot read such files. Call this only if no such version can
     /// open the data directory again.
-    #[doc(hidden)]
     pub fn enable_reuse(&self, generations: Generations) {
         self.state().generations = Some(generations);
     }
@@ -210,7 +209,6 @@ impl Journal {
     }
 
     /// The disk space that the journal's files take until it is unused.
-    #[doc(hidden)]
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         let state = self.state();

@@ -21,7 +21,6 @@ pub(super) const BACKUP: &str = "backup";
 
 impl Log {
     /// Whether [`Log::back_up_checkpoints`] has anything to do. Does no I/O.
-    #[doc(hidden)]
     #[must_use]
     pub fn needs_backup(&self) -> bool {
         self.state().next_to_back_up().is_some()
@@ -31,7 +30,6 @@ impl Log {
     ///
     /// # Errors
     /// A checkpoint is corrupt, or a write fails. The log is unaffected.
-    #[doc(hidden)]
     pub fn back_up_checkpoints(&self) -> Result<(), Error> {
         let _maintenance = lock(&self.maintenance_lock);
         self.alive()?;
@@ -53,7 +51,6 @@ impl Log {
     ///
     /// # Errors
     /// The log is closed, or an I/O error.
-    #[doc(hidden)]
     pub fn restore_checkpoint(&self, index: LogIndex) -> Result<bool, Error> {
         let _maintenance = lock(&self.maintenance_lock);
         self.alive()?;

@@ -85,7 +85,6 @@ impl RecordCopy {
     }
 
     /// The size of the copy so far.
-    #[doc(hidden)]
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.writer.bytes + self.complete.iter().map(|(_, bytes)| bytes).sum::<u64>()

@@ -64,7 +64,6 @@ impl Log {
     }
 
     /// The total size of the segments that have any of `offsets`.
-    #[doc(hidden)]
     #[must_use]
     pub fn bytes_of(&self, offsets: Range<Offset>) -> u64 {
         let overlaps = |segment: &SegmentInfo| {

@@ -18,7 +18,6 @@ use crate::log_tail::LogTail;
 use crate::segment::{Head, Segment};
 
 /// The repair of a log's start, in progress. All its methods and its drop may block.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct PrefixRepair {
     log: Arc<Log>,
@@ -35,7 +34,6 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Refused`] if the first segment has index 0, so that no file can precede it.
-    #[doc(hidden)]
     pub fn repair_prefix(self: &Arc<Self>, start: Offset) -> Result<PrefixRepair, Error> {
         let next = self.state().first().head;
         if next.log_tail.next_index() == LogIndex::ZERO {

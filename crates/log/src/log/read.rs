@@ -16,7 +16,6 @@ use crate::error::Error;
 use crate::segment::{CHUNK_BYTES, FileRead, Segment};
 
 /// Whether a read also prefetches the following bytes of the segment into the page cache.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadAhead {
     /// Prefetch, so that a sequential reader rarely waits for the disk.
@@ -47,7 +46,6 @@ impl Log {
     }
 
     /// Like [`Log::read_shared`], and tells whether the read needed the disk.
-    #[doc(hidden)]
     pub fn read_traced(
         &self,
         from: Offset,
@@ -58,13 +56,6 @@ impl Log {
         self.retry_gone(|| self.try_read(from, until, bytes_max, read_ahead))
     }
 
-    /// Like [`Log::read`], but only copies from the cache and never blocks. Returns `None` if
-    /// `from` is not cached or there is nothing to read.
-    #[must_use]
-    #[deprecated(note = "use `share_cached`")]
-    pub fn read_in_memory(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<Read> {
-        self.share_cached(from, until, bytes_max).map(|batches| Read::copied(batches, from))
-    }
 
     /// Returns batches that share their bytes with the cache, and never blocks. Returns `None` if
     /// `from` is not cached or there is nothing to read.

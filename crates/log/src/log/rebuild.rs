@@ -20,7 +20,6 @@ impl Log {
     ///
     /// # Errors
     /// As for [`Log::open`], if anything but a checkpoint is damaged.
-    #[doc(hidden)]
     pub fn open_for_rebuild(
         env: Env,
         group: RaftGroupId,
@@ -30,7 +29,6 @@ impl Log {
     }
 
     /// The state of the log before its first Raft entry.
-    #[doc(hidden)]
     #[must_use]
     pub fn first_tail(&self) -> LogTail {
         self.state().first_unreleased().head.log_tail
@@ -41,7 +39,6 @@ impl Log {
     ///
     /// # Errors
     /// An I/O error.
-    #[doc(hidden)]
     pub fn replace_checkpoints(&self, machine: Bytes) -> Result<(), Error> {
         let _maintenance = lock(&self.maintenance_lock);
         let (disk, frontier) = (&*self.env.disk, self.first_tail());

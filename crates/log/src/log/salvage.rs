@@ -160,7 +160,6 @@ impl Log {
     ///
     /// # Errors
     /// A file cannot be removed.
-    #[doc(hidden)]
     pub fn remove_set_aside(&self) -> Result<(), Error> {
         let removed = self.remove_all(&[ASIDE, CORRUPT_COPY]);
         removed.map_err(Error::io("remove old segments from", &self.dir))

@@ -162,7 +162,6 @@ impl SimDisk {
     }
 
     /// The number of bytes that were read from files.
-    #[doc(hidden)]
     #[must_use]
     pub fn read_bytes(&self) -> u64 {
         self.lock().read_bytes

@@ -21,8 +21,6 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId};
 
-#[allow(deprecated, reason = "re-exports former names")]
-pub use crate::deprecated::GroupRecord;
 use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::flusher::{FlushJob, Flusher, InFlightFlushes, Submitted};

@@ -20,13 +20,6 @@ fn generated_code_is_committed() {
     let public = protos(&contract).into_iter().filter(|name| name != RAFT).collect::<Vec<_>>();
 
     let stubs = tonic_prost_build::configure()
-        // The released types have these traits, but prost omits them once a message has a list of
-        // messages.
-        .message_attribute(".tidelog.v1.QueuePartition", "#[derive(Eq, Hash)]")
-        .message_attribute(".tidelog.v1.DescribeConfigurationResponse", "#[derive(Eq, Hash)]")
-        .message_attribute(".tidelog.v1.ListedOffset", "#[derive(Eq, Hash)]")
-        .message_attribute(".tidelog.v1.ListOffsetsResult", "#[derive(Eq, Hash)]")
-        .enum_attribute(".tidelog.v1.ListOffsetsResult.result", "#[derive(Eq, Hash)]")
         // These carry secrets. `src/security.rs` implements `Debug` for them.
         .skip_debug([
             ".tidelog.v1.CreateUserRequest",
@@ -78,11 +71,12 @@ fn generate(contract: &Path, protos: &[String], builder: Builder, out: &PathBuf)
     builder
         .bytes(".")
         .build_transport(false)
+        .generate_default_stubs(true)
         .out_dir(folder.path())
         .compile_fds(descriptors)
         .unwrap();
     let code = fs::read_to_string(folder.path().join("tidelog.v1.rs")).unwrap();
-    fs::write(out, add_default_bodies(&share_unary_code(&code))).unwrap();
+    fs::write(out, share_unary_code(&code)).unwrap();
 }
 
 /// Makes the unary methods use `src/unary.rs`. Each method creates a codec and then calls tonic.
@@ -100,25 +94,3 @@ fn share_unary_code(code: &str) -> String {
     shared
 }
 
-/// Gives each method of a server's trait a default body, so that a new RPC breaks no implementation.
-/// tonic's option for that would remove the released types of the response streams.
-fn add_default_bodies(code: &str) -> String {
-    const BODY: &str = r#"> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
-        }"#;
-    let (mut changed, mut is_in_trait, mut is_in_signature) = (String::new(), false, false);
-    for line in code.lines() {
-        is_in_trait = line.starts_with("    pub trait ") || is_in_trait && line != "    }";
-        is_in_signature |= is_in_trait && line.starts_with("        async fn ");
-        match line.strip_suffix(">;").filter(|_| is_in_signature) {
-            Some(start) => {
-                changed.extend([start, BODY, "\n"]);
-                is_in_signature = false;
-            }
-            None => changed.extend([line, "\n"]),
-        }
-    }
-    assert!(changed.contains(BODY), "tonic generates another kind of trait");
-    changed
-}

@@ -8,7 +8,6 @@ use std::{fmt, io};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::oneshot;
 
-use super::hooks::Hooks;
 
 /// A piece of blocking work.
 pub type Job = Box<dyn FnOnce() + Send>;
@@ -19,17 +18,10 @@ pub trait Executor: Send + Sync + fmt::Debug + 'static {
     fn run(&self, job: Job);
 
     /// Like [`Executor::run`], for a job that only computes, and so need not wait behind disk reads.
-    #[doc(hidden)]
     fn compute(&self, job: Job) {
         self.run(job);
     }
 
-    /// The hooks of the simulator that this executor belongs to. They are not a field of
-    /// `Environment`, because released programs construct that struct.
-    #[doc(hidden)]
-    fn simulation_hooks(&self) -> Hooks {
-        None
-    }
 }
 
 /// Runs `work` on `executor` and waits for its result. Cancelling the wait does not cancel the
@@ -49,7 +41,6 @@ pub async fn run<T: Send + 'static>(
 ///
 /// # Errors
 /// The work panicked, or the executor has stopped.
-#[doc(hidden)]
 pub async fn compute<T: Send + 'static>(
     executor: &dyn Executor,
     work: impl FnOnce() -> T + Send + 'static,
@@ -107,7 +98,6 @@ impl ThreadExecutor {
     ///
     /// # Errors
     /// The operating system cannot create a thread.
-    #[doc(hidden)]
     pub fn with_compute_threads(self, threads: usize) -> io::Result<Self> {
         Ok(Self { compute_queue: start_threads("compute", threads)?, ..self })
     }

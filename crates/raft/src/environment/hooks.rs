@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tidelog_types::{NodeId, RaftGroupId};
 
-/// A simulator's access to a node. See [`Executor::simulation_hooks`](crate::Executor::simulation_hooks).
+/// A simulator's access to a node.
 pub trait SimulationHooks: Send + Sync + fmt::Debug {
     /// The delay after which the node sends its current request to a peer again, if at all.
     ///
@@ -26,7 +26,6 @@ pub(crate) type Hooks = Option<&'static dyn SimulationHooks>;
 
 /// A state of recovery. A replica repeats the event for as long as the state lasts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RecoveryEvent {
     /// A replica that may have lost acked entries blocks the election of a leader.
     Wait {

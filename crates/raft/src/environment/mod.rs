@@ -32,6 +32,8 @@ pub struct Environment {
     pub entropy: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// Connects to other brokers.
     pub connector: Arc<dyn Connector>,
+    /// The faults and observations of a simulation, and `None` outside one.
+    pub hooks: Option<&'static dyn hooks::SimulationHooks>,
     /// Identifies the page cache of the data directory: this boot of the machine, and this mount of
     /// the file system. After a change, unsynced writes may be gone.
     pub boot: String,

@@ -40,21 +40,11 @@ pub struct PeerIdentity {
 
 /// Sends our identity to the broker at `address` and returns that broker's identity.
 ///
-/// # Errors
-/// The broker is unreachable or does not respond within a second.
-pub async fn handshake(
-    connector: &dyn Connector,
-    address: &str,
-    me: &PeerIdentity,
-) -> io::Result<PeerIdentity> {
-    handshake_with(connector, address, None, me).await
-}
-
-/// Like [`handshake`]. If `connector` authenticates brokers, only `expected` may respond.
+/// If `connector` authenticates brokers, only `expected` may respond.
 ///
 /// # Errors
 /// The broker is unreachable, is another one, or does not respond within a second.
-pub async fn handshake_with(
+pub async fn handshake(
     connector: &dyn Connector,
     address: &str,
     expected: Option<BrokerId>,

@@ -98,7 +98,7 @@ impl Peers {
         // expire only after the peer has missed several probes in a row.
         let reachability = Arc::new(Reachability::new(me, probing.every + probing.missed));
         let (known, liveness, fenced_by_peer, clock_changes) = Default::default();
-        let hooks = env.executor.simulation_hooks();
+        let hooks = env.hooks;
         let below_free_min = Default::default();
         let sinks = Arc::new(Sinks {
             deaths,

@@ -22,7 +22,6 @@ const STABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// A pair of brokers that can connect in only one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct OneWayLink {
     /// The broker that cannot connect.
     pub from: BrokerId,

@@ -19,6 +19,7 @@ use tidelog_types::{
 use tokio::sync::{Semaphore, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
+use tonic::codegen::BoxStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
@@ -252,7 +253,7 @@ impl RaftServer {
     pub async fn serve_exchange(
         &self,
         mut incoming: impl Stream<Item = Result<v1::ExchangeRequest, Status>> + Send + Unpin + 'static,
-    ) -> Result<<Self as RaftService>::ExchangeStream, Status> {
+    ) -> Result<BoxStream<ExchangeResponse>, Status> {
         let first = incoming.next().await.transpose()?;
         let hello = first.as_ref().and_then(|first| first.hello.as_ref());
         let groups = self.admit(hello)?;
@@ -336,9 +337,6 @@ impl RaftServer {
 
 #[tonic::async_trait]
 impl RaftService for RaftServer {
-    type ExchangeStream = Pin<Box<dyn Stream<Item = Result<ExchangeResponse, Status>> + Send>>;
-    type ReadLogStream = ReceiverStream<Result<v1::ReadLogResponse, Status>>;
-
     async fn introduce(
         &self,
         request: Request<v1::IntroduceRequest>,
@@ -350,14 +348,14 @@ impl RaftService for RaftServer {
     async fn exchange(
         &self,
         request: Request<Streaming<v1::ExchangeRequest>>,
-    ) -> Result<Response<Self::ExchangeStream>, Status> {
+    ) -> Result<Response<BoxStream<ExchangeResponse>>, Status> {
         self.serve_exchange(request.into_inner()).await.map(Response::new)
     }
 
     async fn read_log(
         &self,
         request: Request<v1::ReadLogRequest>,
-    ) -> Result<Response<Self::ReadLogStream>, Status> {
+    ) -> Result<Response<BoxStream<v1::ReadLogResponse>>, Status> {
         let request = request.into_inner();
         let groups = self.admit(request.hello.as_ref())?;
         let group = wire::group(&request.group);
@@ -367,7 +365,7 @@ impl RaftService for RaftServer {
             let handler = handler.ok_or_else(|| Status::unavailable(not_here(group)))?;
             let _permit = self.record_reads.acquire().await;
             let response = read_records::serve(&*handler, groups.peers(), &request).await?;
-            return Ok(Response::new(ReceiverStream::new(response)));
+            return Ok(Response::new(Box::pin(ReceiverStream::new(response))));
         }
         // A replica that is catching up after a power loss may serve a bounded range of entries. It
         // must not serve a request for the whole rest of the log, which only the leader can answer.
@@ -383,7 +381,7 @@ impl RaftService for RaftServer {
             )
         };
         let response = read_log::serve(handler, log, &*groups, permit.map_err(busy)?, &request);
-        Ok(Response::new(ReceiverStream::new(response)))
+        Ok(Response::new(Box::pin(ReceiverStream::new(response))))
     }
 
     async fn survey(

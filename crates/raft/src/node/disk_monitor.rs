@@ -126,7 +126,6 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
 
 impl Node {
     /// Measures the free bytes now. Returns `None` if the disk does not answer in time.
-    #[doc(hidden)]
     pub async fn measure_free_bytes(&self) -> Option<u64> {
         let mut measured = self.shared.measured.subscribe();
         self.shared.measurement_wanted.notify_one();

@@ -7,7 +7,6 @@ use tidelog_types::RaftGroupId;
 
 /// Why a node or a replica failed to start.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A Raft log, or the file with this node's Raft votes, cannot be opened.
     #[error("cannot open the log of {what}")]

@@ -331,7 +331,6 @@ impl Node {
 
     /// Lets the journal reuse its files. Call this only once the cluster has reached
     /// [`FeatureLevel::JOURNAL_REUSE`](tidelog_types::FeatureLevel::JOURNAL_REUSE).
-    #[doc(hidden)]
     pub fn enable_journal_reuse(&self) {
         self.shared.votes.journal().enable_reuse(Arc::clone(&self.shared.env.entropy));
     }
@@ -355,7 +354,6 @@ impl Node {
     }
 
     /// Runs one round of log cleaning now. For tests.
-    #[doc(hidden)]
     pub async fn clean_now(&self) {
         maintenance::clean_once(&self.shared).await;
     }

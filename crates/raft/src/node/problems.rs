@@ -39,7 +39,6 @@ impl Closed {
 
 impl Node {
     /// One line for each problem of this node's replicas.
-    #[doc(hidden)]
     #[must_use]
     pub fn storage_problems(&self) -> Vec<(RaftGroupId, String)> {
         let mut problems = self.shared.damaged_replicas(&self.shared.replicas());
@@ -49,7 +48,6 @@ impl Node {
     }
 
     /// The replicas whose copy, repair or compaction waits for disk space.
-    #[doc(hidden)]
     #[must_use]
     pub fn waiting_for_space(&self) -> Vec<RaftGroupId> {
         self.shared.budget.waiting().into_iter().map(|(group, _)| group).collect()

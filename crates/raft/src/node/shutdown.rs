@@ -88,7 +88,6 @@ impl Node {
     }
 
     /// Stops without notifying the peers, as in a crash.
-    #[doc(hidden)]
     pub async fn abandon(&self) {
         let replicas = self.close_to_new_replicas();
         self.stop_tasks();

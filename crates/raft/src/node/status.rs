@@ -15,7 +15,6 @@ use crate::store::disk_space::DiskSpace;
 
 /// A node's counters since it started.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Stats {
     /// The number of completed `fdatasync` calls.
     pub fdatasync_calls: u64,
@@ -83,14 +82,12 @@ impl Node {
     }
 
     /// The disk space that the journal takes, and returns when the disk runs low.
-    #[doc(hidden)]
     #[must_use]
     pub fn journal_bytes(&self) -> u64 {
         self.shared.votes.journal().disk_bytes()
     }
 
     /// The disks of the live nodes, where their sizes are known.
-    #[doc(hidden)]
     #[must_use]
     pub fn disks(&self) -> BTreeMap<NodeId, DiskUsage> {
         let own = self.shared.disk_usage().map(|usage| (self.id(), usage));
@@ -123,7 +120,6 @@ impl Node {
     }
 
     /// Changes the rate at which this node replicates to learners, in bytes per second.
-    #[doc(hidden)]
     pub fn set_learn_rate_max(&self, rate_max: u64) {
         self.shared.peers.learner_throttle.set_rate(rate_max);
     }

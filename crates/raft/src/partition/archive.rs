@@ -66,7 +66,6 @@ impl Partition {
 
     /// The offsets that this replica has lost from the start of its disk, unless it has found that no
     /// other replica has them.
-    #[doc(hidden)]
     #[must_use]
     pub fn restorable_offsets(&self) -> Option<Range<Offset>> {
         let Completeness::Missing(missing) = self.replica.completeness() else { return None };

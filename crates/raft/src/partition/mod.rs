@@ -134,6 +134,8 @@ impl Partition {
     /// Queues a validated batch with its header `info`. Batches are appended in call order. The
     /// returned future resolves when the batch is committed and applied.
     ///
+    /// A producer that the partition does not know may begin at `start`.
+    ///
     /// `reservation` is the caller's memory reservation for the batch. It is released when the
     /// batch's result is known, even if the caller has dropped the future before then.
     ///
@@ -145,22 +147,12 @@ impl Partition {
         &self,
         batch: Bytes,
         info: Info,
-        reservation: impl fmt::Debug + Send + 'static,
-    ) -> Result<PendingAppend, ProposeError> {
-        self.enqueue_as(AppendKind::Plain(FirstSequence::Zero), batch, info, Box::new(reservation))
-    }
-
-    /// Like [`Partition::enqueue`], but an unknown producer may begin at `start`.
-    #[doc(hidden)]
-    pub fn enqueue_from(
-        &self,
-        batch: Batch,
         start: FirstSequence,
         reservation: impl fmt::Debug + Send + 'static,
     ) -> Result<PendingAppend, ProposeError> {
-        let info = batch.info();
-        self.enqueue_as(AppendKind::Plain(start), batch.into_bytes(), info, Box::new(reservation))
+        self.enqueue_as(AppendKind::Plain(start), batch, info, Box::new(reservation))
     }
+
 
     /// Like [`Partition::enqueue`], but the batch is rejected with `CONDITION_FAILED` unless it would
     /// start at `base_offset`.
@@ -223,7 +215,7 @@ impl Partition {
     /// # Errors
     /// See [`ProposeError`].
     pub async fn produce(&self, batch: Bytes, info: Info) -> Result<Appended, ProposeError> {
-        self.enqueue(batch, info, ())?.await
+        self.enqueue(batch, info, FirstSequence::Zero, ())?.await
     }
 
     /// Waits until this node has applied everything that was committed before the call. Leader
@@ -240,7 +232,6 @@ impl Partition {
 
     /// Whether the process has just been paused. A leader must then call [`Partition::linearize`] before
     /// it reports its high watermark, even if it still counts as ready.
-    #[doc(hidden)]
     #[must_use]
     pub fn was_paused(&self) -> bool {
         self.replica.was_paused()
@@ -282,7 +273,6 @@ impl Partition {
     }
 
     /// Like [`Self::log_bytes`], without the segments that have no record at or above the log start.
-    #[doc(hidden)]
     #[must_use]
     pub fn retained_bytes(&self) -> u64 {
         self.replica

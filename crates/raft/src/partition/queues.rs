@@ -46,7 +46,6 @@ impl Partition {
     /// Waits until retention's last command has a result, and lets it propose no other until the guard
     /// is dropped. A queue needs this to make a finished record unfinished again: retention spares the
     /// record only once that change is in the log.
-    #[doc(hidden)]
     pub async fn pause_retention(&self) -> OwnedMutexGuard<()> {
         Arc::clone(&self.retention_turn).lock_owned().await
     }

@@ -20,7 +20,6 @@ const CACHED_READ_BYTES_MAX: usize = 1 << 20;
 
 /// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// The offset is outside the partition's range.
     #[error("offset {offset} is out of range {log_start}..{high_watermark}")]
@@ -61,23 +60,10 @@ impl Partition {
         Ok(log::Read::copied(self.read_for(None, from, bytes_max).await?, from))
     }
 
-    /// Like [`Partition::read`], but also sets `pause` to the delay that a streaming consumer must
+    /// Like [`Partition::read`], but does not copy cached batches, and sets `pause` to the delay that a streaming consumer must
     /// observe before its next disk read. The delay slows down such consumers while the node serves
     /// small, latency-sensitive writes. Pass `pause` to [`Partition::read_due`] to learn when the
     /// next read may start.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn read_throttled(
-        &self,
-        pause: &mut ReadPause,
-        from: Offset,
-        bytes_max: usize,
-    ) -> Result<log::Read, ReadError> {
-        Ok(log::Read::copied(self.read_shared(pause, from, bytes_max).await?, from))
-    }
-
-    /// Like [`Partition::read_throttled`], but does not copy cached batches.
     ///
     /// # Errors
     /// See [`ReadError`].

@@ -29,7 +29,6 @@ impl Partition {
     }
 
     /// Whether the applied state tracks this producer. `None` if the replica has stopped.
-    #[doc(hidden)]
     pub async fn knows(&self, producer: tidelog_types::ProducerId) -> Option<bool> {
         let is_known = self.replica.raft.with_state_machine(move |applier| {
             let state = applier.machine.partition().expect("a partition has a partition machine");
@@ -63,19 +62,6 @@ impl Partition {
     /// # Errors
     /// As for [`Partition::enqueue`].
     pub fn enqueue_transactional(
-        &self,
-        batch: Bytes,
-        info: Info,
-        number: Option<TransactionNumber>,
-        reservation: impl fmt::Debug + Send + 'static,
-    ) -> Result<PendingAppend, ProposeError> {
-        let kind = AppendKind::Transactional(number, FirstSequence::Zero);
-        self.enqueue_as(kind, batch, info, Box::new(reservation))
-    }
-
-    /// Like [`Partition::enqueue_transactional`], but an unknown producer may begin at `start`.
-    #[doc(hidden)]
-    pub fn enqueue_transactional_from(
         &self,
         batch: Batch,
         number: Option<TransactionNumber>,

@@ -19,7 +19,6 @@ const WAITING_MAX: u64 = 4_096;
 
 /// Why a command failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum CommandError {
     /// This node is not the leader, or its disk is full and another node should lead. Nothing was
     /// written.

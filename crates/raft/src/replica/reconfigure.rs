@@ -27,7 +27,6 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// The result of one step towards a target membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MemberStep {
     /// The Raft group has exactly the target membership. This result is not stale: during the call,
     /// a quorum confirmed this leader before the leader read the membership.
@@ -49,7 +48,6 @@ pub enum MemberStep {
 
 /// Why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum MemberError {
     /// This node is not the leader in the given term.
     #[error(

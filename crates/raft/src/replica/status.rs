@@ -14,7 +14,6 @@ use crate::config::{LogId, position};
 
 /// A replica's Raft state, for diagnostics.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RaftStatus {
     /// The replica's term, leader and role.
     pub leadership: Leadership,

@@ -28,7 +28,6 @@ const MATCHED_CHECK: Duration = Duration::from_millis(10);
 
 /// Why a leadership transfer failed or could not be confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TransferError {
     /// This node is not the leader.
     #[error("this broker is not the leader")]

@@ -11,7 +11,6 @@ use crate::Signals;
 
 /// What has changed in a consumer group. A later variant includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum GroupChange {
     /// Its committed or staged offsets.
     Offsets,

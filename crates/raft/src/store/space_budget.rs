@@ -37,7 +37,6 @@ pub(crate) enum Work {
 }
 
 /// Work does not fit on the disk.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{work} waits for disk space: it needs {needed} bytes, and {available} are available above storage.free_min; free some space, or move the partition elsewhere"

@@ -37,7 +37,6 @@ pub struct Bucket {
 
 /// The kinds of request, as stores bill them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Request {
     /// An upload.
     Put,
@@ -51,7 +50,6 @@ pub enum Request {
 
 /// What a broker has asked of the store since it started.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Counters {
     /// The requests, indexed by [`Request`].
     pub requests: [AtomicU64; 4],

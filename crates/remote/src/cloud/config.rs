@@ -13,7 +13,6 @@ pub(super) const NEEDS_HOST_NAME: &str =
 
 /// The broker's `remote.*` keys that describe the store.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct CloudConfig {
     /// `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `file:///PATH`.
     pub url: String,

@@ -40,7 +40,6 @@ pub struct RemoteLog {
 
 /// What a reader will do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// It needs only this read.
     Once,

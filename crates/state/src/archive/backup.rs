@@ -11,7 +11,6 @@ pub const BACKUP_VERSION: u8 = 2;
 
 /// The state that is uploaded with each manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionBackup {
     /// The high watermark. The records between the archive's end and this offset were not uploaded.
     pub high_watermark: Offset,
@@ -25,7 +24,6 @@ pub struct PartitionBackup {
 
 /// Where in its partition's history a manifest was uploaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Provenance {
     /// The committed revision of the archive that the manifest changes.
     pub base_revision: LogIndex,

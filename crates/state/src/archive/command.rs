@@ -11,7 +11,6 @@ const TAG: u8 = 24;
 /// Replaces the [`Archive`], and advances the log start offset to its start. It needs the feature
 /// level `tiering`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ArchiveCommand {
     /// The term in which the leader prepared the change. The command is void in any other.
     pub term: Term,

@@ -13,7 +13,6 @@ pub const PAGE_ROWS: usize = 128;
 ///
 /// Invariant: the rows cover the offsets from `log_start` to [`Manifest::end`], without holes or overlaps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Manifest {
     /// The log start offset.
     pub log_start: Offset,

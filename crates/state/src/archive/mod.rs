@@ -31,5 +31,4 @@ pub use self::row::{Extent, Row, RowKind};
 pub const VERSION: u8 = 1;
 
 /// The newest version of the formats in a bucket.
-#[doc(hidden)]
 pub const VERSION_MAX: u8 = crate::codec::TAGGED;

@@ -9,7 +9,6 @@ use crate::metadata::ClusterId;
 
 /// The topic that uploaded an object. A restored topic also uses the objects of its predecessors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Origin {
     /// The cluster.
     pub cluster: ClusterId,
@@ -19,7 +18,6 @@ pub struct Origin {
 
 /// The last part of an object's name. No id is used twice, so no object is ever overwritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct ObjectId {
     /// The end offset of a data object or a page, or the serial number of any other object.
     pub number: u64,

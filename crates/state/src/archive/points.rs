@@ -6,7 +6,6 @@ use tidelog_types::{Offset, RaftGroupId, Timestamp};
 
 /// The controller's summary of all uploads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecoveryPoints {
     /// The number of the newest snapshot of the metadata.
     pub metadata: u64,
@@ -16,7 +15,6 @@ pub struct RecoveryPoints {
 
 /// How far a partition was uploaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecoveryPoint {
     /// The end of the archive.
     pub end: Offset,

@@ -9,7 +9,6 @@ use super::{Damage, Extent, ObjectId};
 /// Invariant: `evictable_end <= extent.end <= high watermark`. A record at or above the log start is
 /// on every replica's disk, or else below `evictable_end`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Archive {
     /// The index of the last change, or 0 if the partition never had an archive.
     pub revision: LogIndex,

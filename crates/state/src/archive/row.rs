@@ -7,7 +7,6 @@ use crate::codec::{self, DecodeError};
 
 /// A summary of consecutive batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Extent {
     /// The first offset. The first batch may start earlier.
     pub start: Offset,
@@ -25,7 +24,6 @@ pub struct Extent {
 
 /// An object in a manifest or a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Row {
     /// The topic that uploaded it.
     pub origin: Origin,
@@ -43,7 +41,6 @@ pub struct Row {
 
 /// The kind of an object in a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RowKind {
     /// Blocks of batches, and a footer.
     Data,

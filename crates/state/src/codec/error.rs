@@ -4,7 +4,6 @@ use std::fmt;
 
 /// Why bytes could not be decoded as a command, a reply or a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// A newer version of Tidelog wrote the bytes.
     NewerFormat {

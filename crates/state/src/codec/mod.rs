@@ -87,7 +87,6 @@ pub(crate) const fn is_ascending(tags: &[u8]) -> bool {
 }
 
 /// Lets tests check the tagged layout of a type before it has a tagged field.
-#[doc(hidden)]
 pub trait TaggedLayout: Sized {
     /// Writes the value in the tagged layout, and reads it back.
     fn through_tagged_layout(&self) -> Result<Self, DecodeError>;

@@ -16,7 +16,6 @@ use super::Group;
 
 /// How long a group has had no members, commits or transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Idle {
     /// The index of the log entry that last updated `time`.
     pub mark: LogIndex,

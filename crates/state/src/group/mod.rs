@@ -105,8 +105,6 @@ pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use staged::Consumer;
 pub use topics::{AssignedTopics, Topics};
 
-#[allow(deprecated, reason = "keeps the old paths working")]
-pub use crate::deprecated::{Holding, Refusal};
 
 /// A topic partition. It uses the topic's id, so that a re-created topic doesn't inherit offsets.
 type Partition = (TopicId, PartitionId);

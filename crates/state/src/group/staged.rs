@@ -16,7 +16,6 @@ use crate::codec::{ByKey, Keyed};
 
 /// The consumer on whose behalf a producer commits offsets in a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Consumer {
     /// A consumer of Tidelog's own API. The rules of [`Command::Commit`](super::Command::Commit)
     /// apply.

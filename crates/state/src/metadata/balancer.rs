@@ -17,7 +17,6 @@ const YEAR_MS: u64 = 365 * 86_400_000;
 
 /// A setting of the whole cluster. Its value is a [`BalancerMode`], milliseconds, a percentage or bytes
 /// per second.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterSetting {
     /// Which moves the controller starts by itself.
@@ -39,7 +38,6 @@ pub enum ClusterSetting {
 }
 
 /// Which moves the controller starts by itself.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BalancerMode {
     /// Only those of the releases without a balancer. An upgraded cluster has this mode.
@@ -51,7 +49,6 @@ pub enum BalancerMode {
 }
 
 /// Why a partition moves, with the most urgent reason first.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MoveReason {
     /// An earlier move could not finish, or was cancelled.
@@ -73,7 +70,6 @@ pub enum MoveReason {
 }
 
 /// A move that the planner has chosen.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedMove {
     /// The partition and its new replicas.
@@ -195,7 +191,6 @@ impl BalancerTables {
     }
 }
 
-#[doc(hidden)]
 impl Machine {
     /// The value that an operator has set, if any.
     #[must_use]

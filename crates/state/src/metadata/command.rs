@@ -190,21 +190,18 @@ pub enum Command {
     },
     /// Starts the planned moves whose partitions have not changed since. Needs
     /// [`FeatureLevel::BALANCER`].
-    #[doc(hidden)]
     Balance {
         /// One per partition.
         moves: Vec<PlannedMove>,
     },
     /// Sets cluster settings atomically, or resets those without a value. Needs
     /// [`FeatureLevel::BALANCER`].
-    #[doc(hidden)]
     SetClusterSettings {
         /// The changes.
         changes: Vec<(ClusterSetting, Option<u64>)>,
     },
     /// Makes writable topics read-only, because another cluster promotes its copies of them. Needs
     /// [`FeatureLevel::REPORTS`].
-    #[doc(hidden)]
     FreezeForPromotion {
         /// The topics, which must not be mirrors.
         topics: Vec<TopicId>,
@@ -212,7 +209,6 @@ pub enum Command {
         cluster: String,
     },
     /// Stores the report of a move, or adds to it. Needs [`FeatureLevel::REPORTS`].
-    #[doc(hidden)]
     ReportMove {
         /// The report.
         report: Box<super::MoveReport>,
@@ -229,7 +225,6 @@ pub enum Command {
 
 /// The topic that gets the partitions of a [`Command::CreateAssigned`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AssignmentTarget {
     /// The command creates the topic.
     NewTopic {

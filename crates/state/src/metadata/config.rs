@@ -41,7 +41,6 @@ pub struct ConfigEntry {
 
 /// One topic config, with the values that are set for it on the topic and for the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ScopedConfig {
     /// The config.
     pub spec: &'static ConfigSpec,
@@ -82,7 +81,6 @@ impl ScopedConfig {
     }
 
     /// The effective value, as Kafka would report it.
-    #[doc(hidden)]
     #[must_use]
     pub fn kafka_value(&self) -> String {
         self.spec.to_kafka(self.order.clone().unwrap_or_else(|| self.value()))
@@ -101,7 +99,6 @@ impl ScopedConfig {
 
 /// How a topic treats the timestamps of produced records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TimestampPolicy {
     /// Whether the leader replaces the timestamps with its own time.
     pub log_append_time: bool,

@@ -32,7 +32,6 @@ pub(super) const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.m
 
 /// The type of a config's value, as Kafka reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ConfigType {
     /// `true` or `false`.
     Boolean,
@@ -50,7 +49,6 @@ pub enum ConfigType {
 
 /// What Kafka's `AlterConfigs`, which replaces all configs, does with one that it omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum IfOmitted {
     /// It resets the config, as in Kafka.
     Reset,

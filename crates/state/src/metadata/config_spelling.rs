@@ -18,7 +18,6 @@ const RATIO_BYTES_MAX: usize = 40;
 /// The only order of `cleanup.policy` that differs from the canonical one.
 const DELETE_FIRST: &str = "delete,compact";
 
-#[doc(hidden)]
 impl ConfigSpec {
     /// Converts a value from a Kafka client or broker to a spelling that the metadata accepts at
     /// `level`. An invalid value stays invalid.

@@ -21,7 +21,6 @@ pub(super) const DEDUP_WINDOW_MS_DEFAULT: i64 = 600_000;
 
 /// How a topic with an index treats keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyConfig<'a> {
     /// Whether keys have versions, so that only conditional appends may write.
     pub is_versioned: bool,
@@ -33,7 +32,6 @@ pub struct KeyConfig<'a> {
 
 /// What a topic requires of its records' keys or values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SchemaValidation {
     /// Nothing.
     #[default]
@@ -46,7 +44,6 @@ pub enum SchemaValidation {
 
 /// What a topic requires of the contents of its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ContentRules {
     /// The check of each key.
     pub key: SchemaValidation,

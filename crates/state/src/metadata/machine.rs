@@ -280,7 +280,6 @@ impl Machine {
 
     /// The codec that a topic's `compression.type` asks for. Below the feature level, there is none,
     /// because it would depend on which broker leads.
-    #[doc(hidden)]
     #[must_use]
     pub fn topic_codec(&self, id: TopicId) -> Option<Codec> {
         let key = ConfigKey::CompressionType;

@@ -72,7 +72,6 @@ mod move_reports;
 mod moves;
 mod outcome;
 mod placement;
-#[doc(hidden)]
 pub mod plan;
 mod queues;
 mod racks;
@@ -88,7 +87,6 @@ mod topic;
 mod topic_table;
 mod topics;
 
-#[doc(hidden)]
 pub use balancer::{BalancerMode, ClusterSetting, MoveReason, PlannedMove};
 pub use broker::{
     ADDRESS_BYTES_MAX, Address, BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, ClusterId,
@@ -113,8 +111,7 @@ pub use move_reports::MoveReport;
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
 pub use placement::place;
 pub use plan::{
-    Load, Plan, PlanInputs, RebuildForecast, change_replication_factor, evacuate, forecast_rebuild,
-    rebalance, respread, widen,
+    Load, RebuildForecast, forecast_rebuild,
 };
 pub use queues::{
     AWAITED_QUEUES_MAX, Amendment, BINDINGS_MAX, Binding, Destination, EXCHANGE_BYTES_MAX,
@@ -140,5 +137,3 @@ pub use topic::{
     Topic, TopicState,
 };
 
-#[allow(deprecated, reason = "keeps the old paths working")]
-pub use crate::deprecated::{Grounds, Outlook, Refusal, outlook};

@@ -16,9 +16,7 @@ const ENTRIES_MAX: usize = 200;
 /// What a move lacks. `common.proto` documents the fields.
 ///
 /// Several brokers and repeated calls add to one report, so [`MoveReport::merge`] is idempotent.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MoveReport {
     pub command: String,
     pub source: String,
@@ -74,7 +72,6 @@ impl MoveReport {
 
 impl Machine {
     /// The reports of the last moves, oldest first.
-    #[doc(hidden)]
     #[must_use]
     pub fn move_reports(&self) -> &[MoveReport] {
         &self.move_reports

@@ -8,7 +8,6 @@ pub(super) const PARTITION_MAX_BYTES: &str = "partition.max.bytes";
 
 impl Machine {
     /// The log size from which a partition of `topic` refuses records. Internal topics have none.
-    #[doc(hidden)]
     #[must_use]
     pub fn partition_bytes_max(&self, topic: TopicId) -> Option<u64> {
         let topic = self.topic(topic).filter(|topic| !topic.id.is_internal())?;
@@ -19,7 +18,6 @@ impl Machine {
 
     /// The largest segment that the size limit allows. Retention and trims free whole segments, so a
     /// partition needs several within its limit.
-    #[doc(hidden)]
     #[must_use]
     pub fn segment_bytes_max(&self, topic: TopicId) -> u64 {
         self.partition_bytes_max(topic).map_or(u64::MAX, |max| (max / 4).max(64 << 10))

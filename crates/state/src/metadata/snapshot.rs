@@ -83,38 +83,7 @@ fn index_names(machine: &mut Machine) -> bool {
     live.all(|topic| machine.names.insert(topic.name.clone(), topic.id).is_none())
 }
 
-impl Topic {
-    /// Encodes one topic in the snapshot format, for stores that keep one value per topic.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        let version = if self.configs.needs_kafka_catalog() { 5 } else { 3 };
-        codec::encode(version, self)
-    }
 
-    /// The inverse of [`Topic::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are malformed or have a newer format version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::decode("topic", legacy::VERSION, bytes)
-    }
-}
-
-impl Broker {
-    /// Encodes one broker in the snapshot format.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        codec::encode(3, self)
-    }
-
-    /// The inverse of [`Broker::encode`].
-    ///
-    /// # Errors
-    /// If the bytes are malformed or have a newer format version.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::decode("broker", legacy::VERSION, bytes)
-    }
-}
 
 impl Keyed for Topic {
     type Key = TopicId;

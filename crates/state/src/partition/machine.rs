@@ -271,7 +271,6 @@ impl Machine {
     }
 
     /// Whether the partition tracks this producer.
-    #[doc(hidden)]
     #[must_use]
     pub fn knows(&self, producer: tidelog_types::ProducerId) -> bool {
         self.producers.find(producer).is_some()

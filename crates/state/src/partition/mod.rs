@@ -89,7 +89,6 @@ pub use decision::{
 };
 pub use event::{Event, Outcome};
 pub use machine::Machine;
-#[doc(hidden)]
 pub use producers::FirstSequence;
 pub use producers::{BATCHES_REMEMBERED, PRODUCER_EXPIRY_MS, PRODUCER_KEPT_MS_MIN, PRODUCERS_MAX};
 pub use sequencer::Sequencer;
@@ -101,5 +100,3 @@ pub use write_mode::{
     MIRROR_OFFSET_MAX, ModeCommand, RESTORE_REVISION, SourceCheckpoint, WriteMode, WriteState,
 };
 
-#[allow(deprecated, reason = "keeps the old paths working")]
-pub use crate::deprecated::{Answer, BatchAnswer};

@@ -242,7 +242,6 @@ pub(super) enum SequenceCheck {
 }
 
 /// The sequence at which a producer that the partition does not know may start.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FirstSequence {
     /// Only 0. Any other batch may have overtaken one that failed, which would then be lost.

@@ -8,7 +8,6 @@ use tidelog_types::{LogPosition, Offset, Term, Timestamp};
 
 use super::Machine;
 
-#[doc(hidden)]
 impl Machine {
     /// A partition whose first record will have the offset `log_start`.
     #[must_use]

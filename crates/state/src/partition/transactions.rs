@@ -12,7 +12,6 @@ use crate::codec::TAGGED;
 
 /// A transaction that has records in the partition, but no marker yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OpenTransaction {
     /// The producer's epoch.
     pub epoch: ProducerEpoch,

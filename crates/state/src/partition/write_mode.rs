@@ -20,7 +20,6 @@ pub const RESTORE_REVISION: u64 = 1;
 
 /// Who may write to a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WriteMode {
     /// Clients.
     #[default]
@@ -36,7 +35,6 @@ pub enum WriteMode {
 /// Invariant: no client's record is written below `handover.end` once that is set. So an offset
 /// never names one record here and another at the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WriteState {
     /// The revision of the mode. It is 0 until a mode is set, and never decreases.
     pub revision: u64,
@@ -64,7 +62,6 @@ inventory!(WriteState {
 
 /// The facts about a source partition that must survive a change of leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SourceCheckpoint {
     /// A recent high watermark of the source.
     pub end: Offset,
@@ -83,7 +80,6 @@ inventory!(SourceCheckpoint {
 
 /// A change to a [`WriteState`]. It needs the feature level `mirroring`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ModeCommand {
     /// Sets the mode, unless the partition has this revision or a later one.
     Set {

@@ -45,7 +45,6 @@ pub struct Backlog {
 
 /// What a queue needs to know about a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordInfo {
     /// The record's offset.
     pub offset: Offset,
@@ -65,7 +64,6 @@ pub struct RecordInfo {
 
 /// The number of entries in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Counts {
     /// Records that wait for a worker.
     pub available: usize,

@@ -9,7 +9,6 @@ use tidelog_types::{Offset, ProducerId};
 /// No single offset can do that while transactions overlap. So a boundary has an offset, and the
 /// transactions that are open there. All their records count as later ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Boundary {
     /// The offset.
     pub end: Offset,

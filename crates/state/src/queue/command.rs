@@ -11,7 +11,6 @@ const CHANGE: u8 = 64;
 
 /// A command to the queues of one partition. It needs the feature level `queues`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Command {
     /// Changes the tables, if they are at `revision`.
     Change {
@@ -29,7 +28,6 @@ pub enum Command {
 
 /// A change to one queue's table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TableChange {
     /// Removes the table of a deleted queue.
     Remove(QueueId),

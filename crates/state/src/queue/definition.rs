@@ -25,7 +25,6 @@ const ATTRIBUTES_BYTES_MAX: usize = 32 << 10;
 /// Identifies a queue. It is the index of the metadata entry that created the queue, so it is never
 /// reused, and a broker can tell a deleted queue from one that it has not heard of yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct QueueId(pub u64);
 
 impl QueueId {
@@ -38,7 +37,6 @@ impl QueueId {
 
 /// The name of a queue or an exchange. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct QualifiedName {
     /// Empty, except for AMQP's other virtual hosts and for Kafka's share groups.
     pub namespace: Arc<str>,
@@ -73,7 +71,6 @@ impl fmt::Display for QualifiedName {
 
 /// A queue. Only its settings and its permissions can change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Queue {
     /// The id, which the metadata assigns.
     pub id: QueueId,
@@ -165,7 +162,6 @@ impl Queue {
 
 /// The user who made a [route](crate::metadata::RouteRef), as ACLs saw that user at the time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Delegator {
     /// The name that follows `User:` in the principal.
     pub user: String,
@@ -177,7 +173,6 @@ pub struct Delegator {
 
 /// The first record of an existing topic that a new queue delivers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Start {
     /// The oldest record.
     #[default]
@@ -190,7 +185,6 @@ pub enum Start {
 
 /// The client connection of an exclusive queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Owner {
     /// The broker that has the connection.
     pub broker: BrokerId,
@@ -208,7 +202,6 @@ impl Owner {
 
 /// Where a queue sends the records that it gives up on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DeadLetterTarget {
     /// Nowhere. The records stay in the topic until retention deletes them.
     #[default]
@@ -221,7 +214,6 @@ pub enum DeadLetterTarget {
 
 /// What a queue does when it is at its maximum length.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Overflow {
     /// Dead-letters the oldest ready record of the lowest priority.
     #[default]
@@ -232,7 +224,6 @@ pub enum Overflow {
 
 /// The rules of a queue. By default, it has no limits and retries at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueSettings {
     /// The duration of a lease, unless the worker asks for another.
     pub lease_ms: u64,

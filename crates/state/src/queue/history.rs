@@ -12,7 +12,6 @@ use super::Boundary;
 ///
 /// It is replicated from the feature level `protection` on. Below that level, only the leader has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct History {
     /// The number of dropped records, by reason. No count is 0.
     pub drops: BTreeMap<DropReason, u64>,
@@ -32,7 +31,6 @@ inventory!(History {
 
 /// The records that were already in the log when a queue started or was moved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Replay {
     /// The end of those records.
     pub end: Offset,

@@ -28,7 +28,6 @@ pub type Lanes = BTreeMap<u8, Lane>;
 ///
 /// Invariant: `next <= counted_from <= cursor`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Lane {
     /// The lane has all records of its priority from this offset up to the cursor.
     pub next: Offset,

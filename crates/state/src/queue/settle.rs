@@ -19,7 +19,6 @@ const ERROR_TEXTS_MAX: usize = 4_096;
 
 /// What a worker does with a leased record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Action {
     /// Finishes the record.
     Ack,
@@ -57,7 +56,6 @@ pub enum Action {
 
 /// The result of an [`Action`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SettleOutcome {
     /// The action took effect.
     Applied,

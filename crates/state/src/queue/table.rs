@@ -26,7 +26,6 @@ pub const QUEUES_PER_TOPIC_MAX: usize = 100;
 /// Identifies a lease. The broker that asks for records draws it at random and keeps it when it
 /// retries, so a retry gets the same records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct LeaseId(pub u64);
 
 impl LeaseId {
@@ -54,7 +53,6 @@ inventory!(Tables {
 ///
 /// Invariant: the offsets of all entries and lanes are below the cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Table {
     /// The first record that the queue has not looked at.
     pub cursor: Offset,
@@ -80,7 +78,6 @@ inventory!(Table {
 
 /// An unfinished record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Entry {
     /// When the record entered the queue.
     pub timestamp: Timestamp,
@@ -113,7 +110,6 @@ inventory!(Entry {
 
 /// The state of an unfinished record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EntryState {
     /// It waits for a worker, or for an earlier record of its key.
     Available,
@@ -134,7 +130,6 @@ pub enum EntryState {
 
 /// Why a record is dead-lettered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DeathReason {
     /// A worker rejected it.
     Rejected,

@@ -8,7 +8,6 @@ use tidelog_types::{GroupName, ProducerId, RaftGroupId, TransactionalId};
 
 /// A partition or consumer group that a transaction writes to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Participant {
     /// A partition that gets records.
     Partition(RaftGroupId),
@@ -18,7 +17,6 @@ pub enum Participant {
 
 /// The version of the transaction protocol with which a producer ends a transaction (KIP-890).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Protocol {
     /// The producer keeps its epoch, so the request does not identify its transaction.
     V1 {
@@ -34,7 +32,6 @@ pub enum Protocol {
 /// `spare` is an unused producer id. The proposer supplies one if the transactional id is new, or
 /// if [`Transaction::needs_spare`](super::Transaction::needs_spare).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Command {
     /// Fences the earlier producers of an id, and aborts their open transaction.
     Init {
@@ -107,7 +104,6 @@ impl Command {
 
 /// The result of an accepted command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Outcome {
     /// The identity that the caller must use from now on.
     pub producer: ProducerIdentity,

@@ -17,7 +17,6 @@ const EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// The progress of a transactional id's latest transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Phase {
     /// The producer has not begun a transaction.
     Empty,

@@ -31,8 +31,6 @@ pub static ALL: &[Target] = &[
     state::METADATA_COMMAND,
     state::METADATA_REPLY,
     state::METADATA_SNAPSHOT,
-    state::METADATA_TOPIC,
-    state::METADATA_BROKER,
     state::GROUP_COMMAND,
     state::GROUP_SNAPSHOT,
     state::TRANSACTION_COMMAND,

@@ -64,19 +64,7 @@ pub(super) const METADATA_SNAPSHOT: Target = target!(
     metadata::Machine::encode
 );
 
-pub(super) const METADATA_TOPIC: Target = target!(
-    "metadata-topic",
-    machines().iter().flat_map(|it| it.topics()).map(metadata::Topic::encode).collect(),
-    metadata::Topic::decode,
-    metadata::Topic::encode
-);
 
-pub(super) const METADATA_BROKER: Target = target!(
-    "metadata-broker",
-    machines().iter().flat_map(|it| it.brokers()).map(metadata::Broker::encode).collect(),
-    metadata::Broker::decode,
-    metadata::Broker::encode
-);
 
 pub(super) const GROUP_COMMAND: Target = target!(
     "group-command",

@@ -1,18 +1,11 @@
 //! Kafka's admin APIs, over the wire.
 
 use bytes::Buf;
-use tidelog_broker::config::{HostPort, Settings};
+use tidelog_broker::config::{HostPort, Config};
 use tidelog_broker::{Broker, ConfigSpec, Environment};
-use tidelog_kafka::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
-use tidelog_kafka::messages::describe_configs::{
-    DescribeConfigsResource, DescribeConfigsResourceResult,
-};
-use tidelog_kafka::messages::{
-    self, alter_configs, alter_partition_reassignments, create_partitions, delete_records,
-    delete_topics, describe_quorum, elect_leaders, incremental_alter_configs,
-};
+use tidelog_kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
+use tidelog_kafka::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
+use tidelog_kafka::messages::{self, alter_configs, alter_partition_reassignments, create_partitions, delete_records, delete_topics, describe_quorum, elect_leaders, incremental_alter_configs};
 use tidelog_kafka::{Call, Uuid, code, decode_response, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -38,7 +31,7 @@ impl Kafka {
         let (mut cluster, ports) =
             (Cluster::prepare(brokers).await, free_ports(brokers as usize).await);
         for (seat, port) in cluster.seats.iter_mut().zip(&ports) {
-            let mut settings = Settings::from(seat.config.clone());
+            let mut settings = seat.config.clone();
             settings.kafka.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: *port });
             settings.kafka.default_partitions = 2;
             let env = Environment::system(&seat.config).unwrap();

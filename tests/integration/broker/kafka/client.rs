@@ -2,12 +2,10 @@
 
 use bytes::{Buf, Bytes};
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Broker, Environment, Settings};
+use tidelog_broker::{Broker, Environment, Config};
 use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use tidelog_kafka::messages::metadata::MetadataRequestTopic;
-use tidelog_kafka::messages::produce::{
-    PartitionProduceData, PartitionProduceResponse, TopicProduceData,
-};
+use tidelog_kafka::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
 use tidelog_kafka::messages::{FetchRequest, MetadataRequest, ProduceRequest, ProduceResponse};
 use tidelog_kafka::{Call, Records, decode_response, encode_request};
 use tidelog_types::batch;
@@ -32,7 +30,7 @@ pub(crate) async fn start(brokers: u32, partitions: u32) -> Cluster {
 
 /// Starts one broker with a Kafka listener on a free port.
 pub(crate) async fn start_seat(seat: &mut Seat) {
-    let mut settings = Settings::from(seat.config.clone());
+    let mut settings = seat.config.clone();
     settings.kafka.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
     let builder = Broker::builder(settings, Environment::system(&seat.config).unwrap());
     seat.broker = Some(builder.start().await.unwrap());

@@ -4,15 +4,11 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use tidelog_broker::config::{HostPort, Span};
-use tidelog_broker::{Broker, Environment, Settings};
+use tidelog_broker::{Broker, Environment, Config};
 use tidelog_kafka::messages::consumer_group_heartbeat::TopicPartitions;
 use tidelog_kafka::messages::join_group::JoinGroupRequestProtocol;
-use tidelog_kafka::messages::offset_commit::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use tidelog_kafka::messages::offset_delete::{
-    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-};
+use tidelog_kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use tidelog_kafka::messages::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use tidelog_kafka::messages::offset_fetch::OffsetFetchRequestTopic;
 use tidelog_kafka::messages::sync_group::SyncGroupRequestAssignment;
 use tidelog_kafka::messages::*;
@@ -43,7 +39,7 @@ impl Kafka {
             (Cluster::prepare(brokers).await, free_ports(brokers as usize).await);
         for (seat, port) in cluster.seats.iter_mut().zip(&ports) {
             seat.config.groups.coordinators = 1;
-            let mut settings = Settings::from(seat.config.clone());
+            let mut settings = seat.config.clone();
             settings.kafka.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: *port });
             settings.kafka.group_initial_rebalance_delay = Span::ms(0);
             let env = Environment::system(&seat.config).unwrap();

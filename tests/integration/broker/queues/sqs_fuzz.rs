@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Broker, Environment, Settings};
+use tidelog_broker::{Broker, Environment, Config};
 
 use super::sqs_client::{arn, call};
 use crate::cluster::Cluster;
@@ -142,7 +142,7 @@ fn mutate_text(text: &str, rng: &mut StdRng) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_mutated_request_succeeds_or_is_the_senders_fault() {
     let mut cluster = Cluster::prepare(1).await;
-    let mut settings = Settings::from(cluster.seat(1).config.clone());
+    let mut settings = cluster.seat(1).config.clone();
     settings.sqs.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
     let env = Environment::system(&settings).unwrap();
     cluster.seat(1).broker = Some(Broker::builder(settings, env).start().await.unwrap());

@@ -3,10 +3,8 @@
 use std::ops::{Deref, DerefMut};
 
 use tidelog_broker::config::{AuthorizationMode, HostPort, TokenHash};
-use tidelog_broker::{Broker, Environment, Settings};
-use tidelog_kafka::messages::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-};
+use tidelog_broker::{Broker, Environment, Config};
+use tidelog_kafka::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient;
@@ -83,7 +81,7 @@ impl Guarded {
     }
 
     pub(super) async fn run(&mut self, id: u32) {
-        let mut settings = Settings::from(self.cluster.seat(id).config.clone());
+        let mut settings = self.cluster.seat(id).config.clone();
         settings.groups.coordinators = 1;
         for bind in [
             &mut settings.kafka.bind,

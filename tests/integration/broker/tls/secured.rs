@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use hyper_util::rt::TokioIo;
 use tempfile::TempDir;
 use tidelog_broker::config::{ClientAuth, Config, HostPort, ListenerTls, TlsMode};
-use tidelog_broker::{Broker, Environment, Settings, StartError};
+use tidelog_broker::{Broker, Environment, Config, StartError};
 use tidelog_tls::{Authority, BrokerName, BrokerTls, ClientTls, KeyFiles, Subject};
 use tidelog_types::BrokerId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -69,7 +69,7 @@ impl Secured {
                 (self.mode, Some(self.path(name)), Some(self.path(name)));
             tls
         };
-        let mut settings = Settings::from(config);
+        let mut settings = config;
         let tls = &mut settings.tls;
         (tls.client, tls.http, tls.internal) =
             (listener("server"), listener("server"), listener(name));

@@ -97,13 +97,10 @@ impl Broker {
 
 #[tonic::async_trait]
 impl LogService for Broker {
-    type ProduceStream = Outgoing<ProduceResponse>;
-    type FetchStream = Outgoing<v1::FetchResponse>;
-
     async fn produce(
         &self,
         request: Request<Streaming<ProduceRequest>>,
-    ) -> Result<Response<Self::ProduceStream>, Status> {
+    ) -> Result<Response<Outgoing<ProduceResponse>>, Status> {
         self.world.thaw(self.id).await;
         let (responses, outgoing) = mpsc::unbounded_channel();
         tokio::spawn(self.clone().produce_all(request.into_inner(), responses));
@@ -113,7 +110,7 @@ impl LogService for Broker {
     async fn fetch(
         &self,
         request: Request<Streaming<v1::FetchRequest>>,
-    ) -> Result<Response<Self::FetchStream>, Status> {
+    ) -> Result<Response<Outgoing<v1::FetchResponse>>, Status> {
         self.world.thaw(self.id).await;
         let (responses, outgoing) = mpsc::unbounded_channel();
         tokio::spawn(self.clone().fetch_all(request.into_inner(), responses));

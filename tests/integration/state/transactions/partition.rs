@@ -1,5 +1,6 @@
 //! Transactional batches and markers in a partition.
 
+use tidelog_state::partition::FirstSequence;
 use tidelog_state::partition::{
     Command, Decision, Event, Machine, OPEN_TRANSACTIONS_MAX, Sequencer, Settlement,
 };
@@ -59,7 +60,7 @@ impl Leader {
         number: Option<u32>,
     ) -> Result<(), Decision> {
         let (batch, number) = (batch(producer, sequence), number.map(TransactionNumber::new));
-        let decision = self.sequencer.offer_transactional(&batch, number, NOW);
+        let decision = self.sequencer.offer_transactional(&batch, number, FirstSequence::Zero, NOW);
         self.accept(decision, batch, BatchKind::Transactional)
     }
 
@@ -119,7 +120,7 @@ fn only_the_first_batch_of_a_transaction_needs_the_coordinator() {
     assert_eq!(leader.write(producer, 0, None), Err(Decision::Hold));
     leader.write(producer, 0, Some(1)).unwrap();
     leader.write(producer, 1, None).unwrap();
-    let plain = leader.sequencer.offer(&batch(producer, 2), NOW);
+    let plain = leader.sequencer.offer(&batch(producer, 2), FirstSequence::Zero, NOW);
     assert_eq!(plain, Decision::Reject(ErrorCode::InvalidTxnState));
 }
 

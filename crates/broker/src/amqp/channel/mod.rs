@@ -96,7 +96,7 @@ impl Context {
 
     /// `listener.amqp.consumer_timeout`, or its default. Zero means no limit.
     fn consumer_timeout(&self) -> Duration {
-        self.core.amqp_consumer_timeout().unwrap_or(ACK_TIMEOUT)
+        self.core.config().amqp.consumer_timeout.map_or(ACK_TIMEOUT, |timeout| timeout.0)
     }
 
     pub(super) async fn finish_publishes(&mut self) {

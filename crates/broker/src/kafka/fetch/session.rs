@@ -126,7 +126,7 @@ impl FetchSession {
             due: BTreeMap::new(),
             last_turn: 0,
             idle: FuturesUnordered::new(),
-            memory: shared.empty_reservation_of(&cx.session),
+            memory: shared.empty_reservation(&cx.session),
             share: shared.share_of(&cx.session),
         });
         if !session.resize(shared, slots.len()) {

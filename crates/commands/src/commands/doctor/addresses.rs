@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Endpoint, Settings};
+use tidelog_broker::{Endpoint, Config};
 
 use super::finding::Finding;
 use super::listeners::{self, Listener};
@@ -28,7 +28,7 @@ struct Advertised {
 }
 
 /// Checks the advertised address of each listener that is on.
-pub(super) async fn inspect(config: &Settings) -> Vec<Finding> {
+pub(super) async fn inspect(config: &Config) -> Vec<Finding> {
     let peers_are_remote = any_is_remote(&peers::addresses(config)).await;
     let mut findings = Vec::new();
     for Listener { name, bind, advertised, address_check: check, .. } in listeners::enabled(config)
@@ -201,7 +201,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_broker_alone_on_loopback_is_fine_and_one_of_several_machines_is_not() {
-        let mut config = Settings::default();
+        let mut config = Config::default();
         config.broker_id = Some(1);
         config.initial_brokers = vec!["1@127.0.0.1:7171".parse().unwrap()];
         let found = inspect(&config).await;
@@ -214,7 +214,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_kafka_listener_is_judged_by_its_advertised_address() {
-        let mut config = Settings::default();
+        let mut config = Config::default();
         config.kafka.bind = Some("0.0.0.0:9092".parse().unwrap());
         config.kafka.advertised = Some("127.0.0.1:9092".parse().unwrap());
         let found = inspect(&config).await;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::SystemTime;
 
-use tidelog_broker::{Settings, StartError, TlsListener};
+use tidelog_broker::{Config, StartError, TlsListener};
 use tidelog_tls::{Certificate, format_time};
 
 use super::finding::Finding;
@@ -14,11 +14,11 @@ const RENEW: &str = "replace the files, for example with `tidelog security issue
 const RENEW_CA: &str = "replace it, or remove it from the file if no client needs it";
 
 /// Returns at least one finding for each listener that uses TLS.
-pub(super) fn inspect(config: &Settings) -> Vec<Finding> {
+pub(super) fn inspect(config: &Config) -> Vec<Finding> {
     TlsListener::read_all(config).flat_map(|listener| judge(listener, config)).collect()
 }
 
-fn judge(listener: Result<TlsListener, StartError>, config: &Settings) -> Vec<Finding> {
+fn judge(listener: Result<TlsListener, StartError>, config: &Config) -> Vec<Finding> {
     let listener = match listener {
         Ok(listener) => listener,
         Err(error) => return vec![Finding::fail(CHECK, chain(&error), RENEW)],

@@ -4,7 +4,7 @@ use std::io;
 use std::net::TcpListener;
 
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Endpoint, ListenerId, ListenerName, Settings};
+use tidelog_broker::{Endpoint, ListenerId, Config};
 
 use super::finding::Finding;
 
@@ -22,16 +22,15 @@ pub(super) struct Listener<'a> {
 
 /// Lists the client, internal and HTTP listeners, which every broker has, and the Kafka listener if
 /// it is enabled.
-pub(super) fn enabled(config: &Settings) -> Vec<Listener<'_>> {
+pub(super) fn enabled(config: &Config) -> Vec<Listener<'_>> {
     let required = [
-        (ListenerName::Client, "listener client", "address client"),
-        (ListenerName::Internal, "listener internal", "address internal"),
-        (ListenerName::Http, "listener http", "address http"),
+        (Endpoint::Client, &config.listener.client.bind, "listener client", "address client"),
+        (Endpoint::Internal, &config.listener.internal.bind, "listener internal", "address internal"),
+        (Endpoint::Http, &config.listener.http.bind, "listener http", "address http"),
     ];
-    let required = required.map(|(name, bind_check, address_check)| {
-        let bind = &config.listener(name).bind;
+    let required = required.map(|(name, bind, bind_check, address_check)| {
         let advertised = config.advertised(name).unwrap_or(bind);
-        Listener { name: name.into(), bind, advertised, bind_check, address_check }
+        Listener { name, bind, advertised, bind_check, address_check }
     });
     let kafka = config.kafka.bind.as_ref().map(|bind| Listener {
         name: Endpoint::Kafka,
@@ -44,7 +43,7 @@ pub(super) fn enabled(config: &Settings) -> Vec<Listener<'_>> {
 }
 
 /// Binds each listener's address and releases it again. A broker that `is_running` holds its own.
-pub(super) fn inspect(config: &Settings, is_running: bool) -> Vec<Finding> {
+pub(super) fn inspect(config: &Config, is_running: bool) -> Vec<Finding> {
     // Hold all sockets at once, to detect two listeners that are configured with the same port.
     let mut sockets = Vec::new();
     let mut findings = Vec::new();
@@ -101,8 +100,8 @@ mod tests {
     use super::super::finding::Level;
     use super::*;
 
-    fn config() -> Settings {
-        let mut config = Settings::default();
+    fn config() -> Config {
+        let mut config = Config::default();
         let all = &mut config.listener;
         for listener in [&mut all.client, &mut all.internal, &mut all.http] {
             listener.bind.port = 0;

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use tidelog_broker::Settings;
+use tidelog_broker::Config;
 use tidelog_types::BrokerId;
 
 use crate::commands::server;
@@ -57,7 +57,7 @@ pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Fail
 }
 
 /// Checks only the certificates. Prints the warnings, and returns the failures.
-pub(crate) fn check_certificates(globals: &Globals, config: &Settings) -> Result<(), Failure> {
+pub(crate) fn check_certificates(globals: &Globals, config: &Config) -> Result<(), Failure> {
     let mut failures = Vec::new();
     for Finding { level, seen, advice, .. } in certificates::inspect(config) {
         let advice = advice.unwrap_or_default();
@@ -71,7 +71,7 @@ pub(crate) fn check_certificates(globals: &Globals, config: &Settings) -> Result
 }
 
 /// Runs the checks in the order in which a starting broker would hit the problems.
-async fn inspect(config: &Settings) -> Vec<Finding> {
+async fn inspect(config: &Config) -> Vec<Finding> {
     let who = match config.broker_id {
         Some(id) => format!("valid for broker {id}"),
         None => "valid; the cluster will assign the broker id".to_owned(),

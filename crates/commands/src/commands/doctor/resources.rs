@@ -3,7 +3,7 @@
 use std::fs;
 
 use rustix::process::{Resource, getrlimit};
-use tidelog_broker::Settings;
+use tidelog_broker::Config;
 use tidelog_broker::limits::{MEMORY_PER_REPLICA, open_files_max, total_memory_bytes_max};
 
 use super::finding::{Finding, size};
@@ -17,7 +17,7 @@ const MEMORY: &str = "memory";
 const REPLICAS: u64 = 1_000;
 
 /// Checks the open file limit and the available memory.
-pub(super) fn inspect(config: &Settings) -> [Finding; 2] {
+pub(super) fn inspect(config: &Config) -> [Finding; 2] {
     // The broker raises its soft limit to the hard limit at startup.
     let files = getrlimit(Resource::Nofile).maximum;
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -107,9 +107,9 @@ mod tests {
 
     #[test]
     fn larger_limits_want_more() {
-        let mut config = Settings::default();
+        let mut config = Config::default();
         config.limits.connections = 256;
-        let wanted = |config: &Settings| inspect(config).map(|finding| finding.seen);
+        let wanted = |config: &Config| inspect(config).map(|finding| finding.seen);
         let before = wanted(&config);
         config.limits.connections *= 2;
         let after = wanted(&config);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use tidelog_broker::config::{HostPort, TlsMode};
-use tidelog_broker::{Endpoint, Settings};
+use tidelog_broker::{Endpoint, Config};
 
 use crate::terminal::{Failure, Format, Globals, Output, Page};
 
@@ -24,7 +24,7 @@ pub(super) struct Addresses {
 
 impl Addresses {
     /// `advertised` has the address of every listener, by its name.
-    pub(super) fn new(settings: &Settings, advertised: &BTreeMap<&str, HostPort>) -> Self {
+    pub(super) fn new(settings: &Config, advertised: &BTreeMap<&str, HostPort>) -> Self {
         let address = |listener: Endpoint| advertised[listener.as_str()].to_string();
         let url = |scheme: &str, listener: Endpoint, mode: TlsMode| {
             let secure = if mode == TlsMode::Require { "s" } else { "" };

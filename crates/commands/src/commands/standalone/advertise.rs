@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use tidelog_broker::config::{HostPort, read_text};
-use tidelog_broker::{Endpoint, Settings};
+use tidelog_broker::{Endpoint, Config};
 
 use super::settings::LISTENERS;
 use crate::certificates::is_loopback;
@@ -73,7 +73,7 @@ impl Advertised {
     }
 
     /// Describes an advertised host that cannot reach the broker without a proxy.
-    pub(super) fn unreachable_host(&self, settings: &Settings) -> Option<String> {
+    pub(super) fn unreachable_host(&self, settings: &Config) -> Option<String> {
         self.0.iter().find_map(|advertisement| {
             let (listener, host) = match advertisement {
                 Advertisement::Host(host) => (Endpoint::Kafka, host),

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use tidelog_broker::{Identity, Settings};
+use tidelog_broker::{Identity, Config};
 use tidelog_log::disk::{Disk, OsDisk};
 
 use crate::terminal::Failure;
@@ -35,7 +35,7 @@ pub(super) fn claim(dir: &Path) -> Result<(), Failure> {
 }
 
 /// Fails if the broker would reject every record. A test would otherwise hang in its producer's retries.
-pub(super) fn check_free_space(settings: &Settings) -> Result<(), Failure> {
+pub(super) fn check_free_space(settings: &Config) -> Result<(), Failure> {
     let (dir, free_min) = (&settings.data_dir, settings.storage.free_min);
     match OsDisk.free_bytes(dir) {
         Ok(free) if free < free_min.0 => Err(Failure::new(format!(

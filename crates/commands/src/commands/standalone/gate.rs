@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use futures_util::future::{BoxFuture, pending};
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{BoxedIo, Listener, ListenerName, Network, TcpNetwork};
+use tidelog_broker::{BoxedIo, Listener, Endpoint, Network, TcpNetwork};
 use tokio::sync::watch;
 
 /// A TCP network whose listeners accept nothing before [`Gate::open`]. The operating system queues
@@ -31,12 +31,12 @@ impl Gate {
 impl Network for Gate {
     fn bind<'a>(
         &'a self,
-        name: ListenerName,
+        name: Endpoint,
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let socket = TcpNetwork.bind(name, address).await?;
-            if name == ListenerName::Internal {
+            if name == Endpoint::Internal {
                 return Ok(socket);
             }
             Ok(Box::new(GatedListener {

@@ -126,7 +126,7 @@ async fn offline_partitions(client: &Client) -> Option<String> {
 
 fn start_failure(error: &StartError) -> Failure {
     match error {
-        StartError::Bind { .. } | StartError::BindOptional { .. } => {
+        StartError::Bind { .. } => {
             Failure::because("cannot start the broker", error).next_step(
                 "stop the process that uses the port, check --bind, or pass --free-ports",
             )

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use tempfile::TempDir;
 use tidelog_auth::token::ApiToken;
 use tidelog_broker::config::{AuthorizationMode, ConfigError, HostPort, MemoryFit, variable_of};
-use tidelog_broker::{Endpoint, Settings};
+use tidelog_broker::{Endpoint, Config};
 use tidelog_client::{Client, Credentials};
 
 use super::addresses::Addresses;
@@ -47,7 +47,7 @@ const DEFAULTS: [(&str, &str); 7] = [
 
 /// The configuration of a standalone broker.
 pub(super) struct Standalone {
-    pub(super) settings: Settings,
+    pub(super) settings: Config,
     pub(super) memory_fit: Option<MemoryFit>,
     pub(super) addresses: Addresses,
     /// Set if there are cluster files to apply.
@@ -87,7 +87,7 @@ impl Standalone {
 }
 
 impl Setup {
-    fn new(address: HostPort, settings: &mut Settings) -> Self {
+    fn new(address: HostPort, settings: &mut Config) -> Self {
         let is_secured = settings.security.authorization != AuthorizationMode::Off;
         let token = is_secured.then(|| ApiToken::generate(rand::random));
         settings.security.admin_token_sha256.extend(token.iter().map(ApiToken::hash));
@@ -186,14 +186,14 @@ impl Variables {
         Ok(address)
     }
 
-    fn load(&self) -> Result<(Settings, Option<MemoryFit>), Failure> {
+    fn load(&self) -> Result<(Config, Option<MemoryFit>), Failure> {
         let load = |variables: Self| {
             // An error about several keys names no variable, because a flag may have set the key.
             let describe = |error: ConfigError| match error.place.as_str() {
                 "environment" => error.problem,
                 _ => error.to_string(),
             };
-            Settings::load_within(None, variables.0.into_iter(), cgroup::memory_limit())
+            Config::load_within(None, variables.0.into_iter(), cgroup::memory_limit())
                 .map_err(describe)
         };
         load(self.clone()).map_err(|problem| {
@@ -263,7 +263,7 @@ mod tests {
         args: StandaloneArgs,
     }
 
-    fn configure(words: &[&str], variables: &[(&str, &str)]) -> Result<Settings, String> {
+    fn configure(words: &[&str], variables: &[(&str, &str)]) -> Result<Config, String> {
         let args = Line::parse_from(["standalone"].iter().chain(words)).args;
         let variables = variables.iter().map(|(name, value)| (name.to_string(), value.to_string()));
         Standalone::configure(&args, &Advertised::new(args.advertise.clone()), variables.collect())
@@ -271,7 +271,7 @@ mod tests {
             .map_err(|failure| failure.to_string())
     }
 
-    fn kafka(settings: &Settings) -> [String; 2] {
+    fn kafka(settings: &Config) -> [String; 2] {
         [&settings.kafka.bind, &settings.kafka.advertised].map(|at| at.clone().unwrap().to_string())
     }
 
@@ -294,7 +294,7 @@ mod tests {
 
         let flagged = configure(&["--bind", "::1", "--advertise", "tidelog"], &variables).unwrap();
         assert_eq!(kafka(&flagged), ["[::1]:19092", "tidelog:29092"]);
-        assert_eq!(flagged.console_host.as_deref(), Some("tidelog"));
+        assert_eq!(flagged.console.host.as_deref(), Some("tidelog"));
     }
 
     #[test]

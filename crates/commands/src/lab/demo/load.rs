@@ -73,12 +73,6 @@ impl Load {
         &self.stats
     }
 
-    /// The former name of [`Load::stats`].
-    #[deprecated(note = "renamed to `stats`")]
-    #[must_use]
-    pub fn tide(&self) -> &Arc<LoadStats> {
-        self.stats()
-    }
 
     /// Whether every producer has finished.
     #[must_use]

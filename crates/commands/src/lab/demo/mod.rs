@@ -31,8 +31,6 @@ use crate::connection::Access;
 use crate::lab::local::WorkDir;
 use crate::terminal::{CredentialOptions, Failure, Globals, Interrupt, Login, Target, runtime};
 
-#[expect(deprecated, reason = "keeps the old name at its old path")]
-pub use crate::deprecated::Tide;
 
 /// The topic of the orders.
 pub const TOPIC: &str = "orders";

@@ -37,8 +37,6 @@ pub use parent::parent_watch;
 pub use ports::free_ports;
 pub use work_dir::WorkDir;
 
-#[expect(deprecated, reason = "keeps the old name at its old path")]
-pub use crate::deprecated::Place;
 
 /// The configuration of a local cluster.
 #[derive(Clone, Debug)]

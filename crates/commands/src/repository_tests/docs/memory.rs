@@ -1,15 +1,15 @@
 //! The memory figures in the deployment pages are the ones that the broker computes, and the shipped
 //! limits leave room for them.
 
-use tidelog_broker::Settings;
+use tidelog_broker::Config;
 use tidelog_broker::config::TlsMode;
 use tidelog_broker::limits::{MEMORY_PER_REPLICA, memory_bytes_max, total_memory_bytes_max};
 
 use super::pages::Page;
 
 /// A broker as the files in `deploy/` configure it.
-fn deployed(connections: u32) -> Settings {
-    let mut settings = Settings::default();
+fn deployed(connections: u32) -> Config {
+    let mut settings = Config::default();
     settings.limits.connections = connections;
     settings.kafka.bind = Some("127.0.0.1:9092".parse().unwrap());
     settings.amqp.bind = Some("127.0.0.1:5672".parse().unwrap());
@@ -36,7 +36,7 @@ fn gibibytes(connections: u32) -> u64 {
 
 #[test]
 fn the_deployments_state_the_computed_memory_bound_and_allow_for_it() {
-    let default = Settings::default().limits.connections;
+    let default = Config::default().limits.connections;
     let with_defaults = format!("{} MiB with the default limits", mebibytes(default));
     for (path, expected) in [
         ("docs/sizing.md", row(default)),

@@ -99,12 +99,6 @@ impl Page {
         self.with(Section::Properties(properties.into_iter().collect()))
     }
 
-    /// Adds name-value pairs.
-    #[deprecated(note = "renamed to `properties`")]
-    #[must_use]
-    pub fn facts(self, facts: impl IntoIterator<Item = (&'static str, String)>) -> Self {
-        self.properties(facts)
-    }
 
     /// Adds a table. Each row has a cell for every column.
     #[must_use]

@@ -8,7 +8,7 @@ use tidelog_state::metadata::{BalancerMode, Broker, ClusterSetting, Machine};
 use tidelog_types::BrokerId;
 
 use crate::cluster::down_brokers::DownBrokers;
-use crate::config::Settings;
+use crate::config::Config;
 
 /// The settings that are in effect on this broker.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +23,7 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    pub(crate) fn new(machine: &Machine, config: &Settings) -> Self {
+    pub(crate) fn new(machine: &Machine, config: &Config) -> Self {
         let value = |setting| Self::lookup(machine, config, setting).0;
         let mode = machine.balancer_mode();
         let unless_paused = |span| if mode == BalancerMode::Paused { Duration::ZERO } else { span };
@@ -34,14 +34,14 @@ impl Policy {
             ))),
             move_rate_max: value(ClusterSetting::MoveRateMax),
             stable_for: Duration::from_millis(value(ClusterSetting::StableFor)),
-            respread_after: unless_paused(config.respread.after.0),
+            respread_after: unless_paused(config.replicas.respread_after.0),
         }
     }
 
     /// A setting's value and where it comes from: the cluster, this broker's key or the default.
     pub(crate) fn lookup(
         machine: &Machine,
-        config: &Settings,
+        config: &Config,
         setting: ClusterSetting,
     ) -> (u64, &'static str) {
         let is_off = machine.balancer_mode() == BalancerMode::Off;

@@ -39,7 +39,6 @@ pub const READ_BYTES_MIN: usize = 64 << 10;
 
 /// Where a [`Reader`] starts.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Start {
     /// The position to start reading at: an offset, a time, or one end of the log. It must be set.
     pub position: Option<Spec>,
@@ -84,7 +83,6 @@ pub struct Reader {
 
 /// The batches of one read.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Fetched {
     /// Whole batches. The first may start before the offset that was asked for.
     pub batches: Vec<SharedBatch>,

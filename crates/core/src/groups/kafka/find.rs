@@ -34,7 +34,6 @@ pub struct CoordinatorAddress {
 
 /// What a client wants a coordinator for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CoordinatorKind {
     /// A consumer group.
     Group,

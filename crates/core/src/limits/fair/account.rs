@@ -20,7 +20,6 @@ use crate::{Error, Limit};
 const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The holdings of a connection, or of the broker's own work.
-#[doc(hidden)]
 pub struct Account {
     usage: [Usage; Limit::ALL.len()],
     /// One bit for each limit.

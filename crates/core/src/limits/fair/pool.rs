@@ -10,7 +10,6 @@ use crate::{Budget, Limit, Reservation};
 const SHRUNK_DIVISOR: usize = 16;
 
 /// A [`Budget`] whose reservations are charged to accounts.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Pool {
     budget: Arc<Budget>,

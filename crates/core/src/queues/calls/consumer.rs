@@ -22,7 +22,6 @@ const WAIT: Duration = Duration::from_secs(30);
 
 /// How a consumer wants its records.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct ConsumerOptions {
     /// Identifies the consumer in its events.
     pub tag: u64,
@@ -34,7 +33,6 @@ pub struct ConsumerOptions {
 
 /// Records for a consumer, or the error that has ended it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ConsumerEvent {
     /// From [`ConsumerOptions::tag`].
     pub tag: u64,

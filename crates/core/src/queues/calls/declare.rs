@@ -26,7 +26,6 @@ const BATCH_BYTES_DEFAULT: usize = 4_227_072;
 
 /// A queue to create.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct NewQueue {
     /// The name.
     pub name: QualifiedName,

@@ -139,7 +139,6 @@ impl Queues {
 
     /// Publishes for an operator: with the latest bindings, and with an audit event. Returns whether the
     /// record has reached a queue.
-    #[doc(hidden)]
     #[inline(never)]
     pub fn publish_audited<'a>(
         &'a self,

@@ -56,7 +56,6 @@ pub struct Queues {
 
 /// What a caller wants to do with a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Access {
     /// Read its settings and counts. Needs Describe on the topic.
     Describe,

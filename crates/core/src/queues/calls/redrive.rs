@@ -27,7 +27,6 @@ use crate::{Error, limits};
 
 /// Which dead letters to move, and where.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum Redriven {
     /// Moves the dead letters of the named queue back to that queue.
     From(QualifiedName),
@@ -40,7 +39,6 @@ pub enum Redriven {
 /// Which dead letters are old enough to be moved. Without a limit, a redrive would never end while
 /// its records die again.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RedriveLimit {
     /// For each partition of the dead-letter queue, the first offset that stays. Empty for no limit.
     pub end_offsets: Vec<i64>,

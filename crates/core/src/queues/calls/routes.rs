@@ -22,7 +22,6 @@ use crate::security::permit::Route;
 
 /// The queues that a record was routed to, each once. Later changes of bindings don't affect them.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Routes {
     targets: Vec<(QueueHandle, Route)>,
     /// The caller and the exchange that it has published to, unless that is the default exchange.

@@ -36,7 +36,6 @@ const RESTART_DELAY: Duration = Duration::from_millis(250);
 
 /// What a worker asks for. By default, that is one record without waiting.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct ReceiveOptions {
     /// The most records. 0 means 1.
     pub records_max: usize,

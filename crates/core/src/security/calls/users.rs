@@ -20,7 +20,6 @@ use crate::{Error, Session};
 
 /// A change to a user's password for one mechanism, as Kafka's clients make it (KIP-554).
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum PasswordChange {
     /// Sets the password, and creates the user if necessary.
     Set(ScramVerifier),

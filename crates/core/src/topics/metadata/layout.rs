@@ -21,7 +21,6 @@ const OPTIONAL_REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 /// The brokers that the caller can connect to: those that have the kind of listener (such as the
 /// Kafka listener) that received its request.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Brokers {
     /// The cluster's id.
     pub cluster_id: String,
@@ -33,7 +32,6 @@ pub struct Brokers {
 
 /// Where a client reaches a broker.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct BrokerAddress {
     /// The broker.
     pub id: BrokerId,
@@ -58,7 +56,6 @@ pub enum TopicRef {
 
 /// A topic and the placement of its partitions.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct TopicLayout {
     /// The topic's name.
     pub name: TopicName,
@@ -70,7 +67,6 @@ pub struct TopicLayout {
 
 /// The placement of a partition.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PartitionLayout {
     /// The leader, if it is alive and has the caller's listener.
     pub leader: Option<BrokerId>,

@@ -14,7 +14,6 @@ use crate::{Core, Error};
 
 /// How a partition or a consumer group becomes part of a transaction (KIP-890).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Enlistment {
     /// The producer adds it with a request of its own, before the first write. This is Kafka's
     /// transaction protocol V1.

@@ -48,7 +48,6 @@ pub struct CompactLimits {
 
 /// Statistics of a compaction pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CompactReport {
     /// Bytes that were read.
     pub read: u64,
@@ -147,7 +146,6 @@ impl Compaction {
     }
 
     /// How much more disk space the pass may take before it frees any. Does no I/O.
-    #[doc(hidden)]
     #[must_use]
     pub fn bytes_needed(&self) -> u64 {
         match &self.phase {
@@ -161,7 +159,6 @@ impl Compaction {
 
     /// Makes the pass cover only the keys that fit in memory, instead of sorting them on disk. Returns
     /// `false` if that saves no space. Blocks.
-    #[doc(hidden)]
     pub fn keep_keys_in_memory(&mut self) -> bool {
         let Phase::Survey(survey) = &mut self.phase else { return false };
         survey.restart_in_memory(&self.log);

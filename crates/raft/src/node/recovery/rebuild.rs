@@ -24,7 +24,6 @@ impl Node {
     ///
     /// # Errors
     /// The log has other damage, or the disk failed.
-    #[doc(hidden)]
     pub async fn rebuild_checkpoint(&self, group: RaftGroupId) -> Result<(), RepairError> {
         let _guard = RepairGuard::take(&self.shared, group)?;
         let (env, config, me) = (self.log_env(), self.commands_log_config(), self.id());

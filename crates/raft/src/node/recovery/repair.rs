@@ -31,7 +31,6 @@ const SCRUB_BYTES: usize = 1024 * 1024;
 
 /// Why a repair failed. A retry continues where it stopped.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RepairError {
     /// No other replica could supply the entries. Holds the reason from the last attempt.
     #[error("cannot repair from another replica: {0}")]
@@ -50,7 +49,6 @@ pub enum RepairError {
     Io(#[from] std::io::Error),
     /// The copy does not fit on the disk yet.
     #[error(transparent)]
-    #[doc(hidden)]
     NoSpace(#[from] NoSpace),
 }
 
@@ -66,7 +64,6 @@ impl From<Status> for RepairError {
 
 /// The amount of data that a repair copied from another replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RepairStats {
     /// The number of entries.
     pub entries: u64,

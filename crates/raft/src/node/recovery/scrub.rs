@@ -58,7 +58,6 @@ impl Default for ScrubConfig {
 
 /// The result of scrubbing one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ScrubReport {
     /// The number of bytes read.
     pub bytes: u64,
@@ -76,7 +75,6 @@ pub struct ScrubReport {
 /// because the node cannot run without it. It is repaired online instead, once its Raft group
 /// appends another entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QuarantineRequest {
     /// The Raft group of the corrupt replica.
     pub group: RaftGroupId,

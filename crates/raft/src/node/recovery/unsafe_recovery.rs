@@ -42,7 +42,6 @@ impl From<io::Error> for RecoverError {
 
 /// The log position and availability of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogStatus {
     /// The position of the replica's last entry. When replicas are compared, the replica with the
     /// highest position has every entry that any of the others knows to be committed.

@@ -317,12 +317,12 @@ impl SequencerTask {
             Verdict::Later => Decision::Hold,
             Verdict::Refused => sequencer.refuse(&info, ErrorCode::PolicyViolation),
             Verdict::Allowed => match kind {
-                AppendKind::Plain(start) => sequencer.offer_from(&info, start, now),
+                AppendKind::Plain(start) => sequencer.offer(&info, start, now),
                 AppendKind::At(base_offset) | AppendKind::Mirrored { base_offset, .. } => {
                     sequencer.offer_at(&info, base_offset, now)
                 }
                 AppendKind::Transactional(number, start) => {
-                    sequencer.offer_transactional_from(&info, number, start, now)
+                    sequencer.offer_transactional(&info, number, start, now)
                 }
                 AppendKind::Marker(marker) => sequencer.offer_marker(&marker),
             },

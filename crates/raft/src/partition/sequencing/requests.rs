@@ -23,7 +23,6 @@ pub struct Appended {
 
 /// Why a batch or command failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ProposeError {
     /// This node is not the leader. Nothing was written.
     #[error("this broker is not the partition's leader")]
@@ -49,7 +48,6 @@ pub enum ProposeError {
     StorageFull,
     /// Too few voters have free disk space for a commit. Nothing was written.
     #[error("too few replicas have free disk space")]
-    #[doc(hidden)]
     QuorumFull {
         /// The followers whose disks are nearly full.
         nodes: Vec<NodeId>,

@@ -14,7 +14,6 @@ pub(super) const GENERATION_MAX: u32 = i32::MAX as u32;
 
 /// The phase of a rebalance in a group that uses Kafka's classic protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Phase {
     /// The group has no members.
     #[default]
@@ -29,7 +28,6 @@ pub enum Phase {
 
 /// The settings that a classic member sends when it joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClassicSettings {
     /// The instance id of a static member.
     pub instance: Option<InstanceId>,
@@ -61,7 +59,6 @@ impl ClassicSettings {
 
 /// A member of a classic group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClassicMember {
     /// The settings of its latest join.
     pub settings: ClassicSettings,

@@ -12,7 +12,6 @@ use crate::group::{AssignedTopics, Join, OffsetChange, Topics};
 /// The body of [`Command::Kafka`](crate::group::Command::Kafka). The commands from `Upgrade` on
 /// need the cluster to be at feature level `priorities`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KafkaCommand {
     /// Adds a classic member or lets it rejoin. Creates the group if necessary.
     ClassicJoin {

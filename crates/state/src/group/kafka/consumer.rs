@@ -9,7 +9,6 @@ use crate::group::{Group, Join, Partition, Rejection, Topics, assign};
 
 /// How the coordinator distributes partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Assignor {
     /// Balances the number of partitions per member and moves as few as possible: [`assign`].
     Uniform,
@@ -33,7 +32,6 @@ impl Assignor {
 
 /// The state that a Kafka consumer has in addition to its [`Member`](crate::group::Member).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KafkaConsumer {
     /// The assignor that the member asks for.
     pub assignor: Option<Assignor>,

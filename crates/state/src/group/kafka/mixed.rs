@@ -26,7 +26,6 @@ use crate::group::{
 
 /// The state that a member of a mixed group has if it uses the classic protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClassicConsumer {
     /// The settings of its latest join.
     pub settings: ClassicSettings,

@@ -12,7 +12,6 @@ use crate::queue::QueueId;
 
 /// A change to the mirror that its command names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MirrorChange {
     /// Creates the mirror, or replaces its settings.
     Put(MirrorSettings),
@@ -68,7 +67,6 @@ pub enum MirrorChange {
         changes: Vec<SecurityChange>,
     },
     /// Makes copies ordinary read-only topics, because their originals were restored or replaced.
-    #[doc(hidden)]
     Release(Vec<TopicId>),
 }
 

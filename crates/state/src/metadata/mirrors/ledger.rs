@@ -21,7 +21,6 @@ inventory!(Ledger {
 
 /// A part of a ledger. Each variant says what its keys are, and its values unless they are empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Section {
     /// The copied consumer groups.
     Groups,
@@ -47,10 +46,8 @@ pub enum Section {
     /// The names of the topics that must be copied again, with a JSON object of the configs that they keep.
     OwnConfigs,
     /// The ids of the copies whose originals are read-only, and that stay so when they are promoted.
-    #[doc(hidden)]
     ReadOnly,
     /// The ids of the diverged topics whose first records match the source's, with the details as JSON.
-    #[doc(hidden)]
     Seeds,
 }
 

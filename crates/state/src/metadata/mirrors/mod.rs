@@ -39,7 +39,6 @@ inventory!(MirrorTables {
 
 /// What a mirror copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MirrorSettings {
     /// The id of the source cluster. A source with another id is refused.
     pub source_cluster: String,
@@ -56,7 +55,6 @@ pub struct MirrorSettings {
     /// Whether the topics apply their own retention, instead of following the source's log start.
     pub has_own_retention: bool,
     /// A regular expression for the topics to leave out. An empty one matches none.
-    #[doc(hidden)]
     pub excluded_topics: String,
 }
 
@@ -67,7 +65,6 @@ inventory!(MirrorSettings {
 
 /// A mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Mirror {
     /// What it copies.
     pub settings: MirrorSettings,
@@ -87,7 +84,6 @@ inventory!(Mirror {
 
 /// The write mode that a topic's partitions should have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TopicMode {
     /// The mode.
     pub mode: WriteMode,
@@ -102,7 +98,6 @@ pub struct TopicMode {
     /// The partition count at that time.
     gap_partitions: u32,
     /// The id of the cluster whose promotion has made the topic read-only, or an empty string.
-    #[doc(hidden)]
     pub promoted_by: String,
 }
 

@@ -8,7 +8,6 @@ use crate::metadata::{Machine, Topic, TopicState};
 
 impl Machine {
     /// Whether an unfinished mirror may still read from this topic.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_seed(&self, topic: TopicId) -> bool {
         let mut unfinished = self.mirrors.all().iter().filter(|(_, mirror)| !mirror.is_finished);
@@ -16,7 +15,6 @@ impl Machine {
     }
 
     /// The deleted topic from which a mirror's new copy with the name `topic` can start.
-    #[doc(hidden)]
     #[must_use]
     pub fn seed(&self, mirror: &str, topic: &str) -> Option<&Topic> {
         let ledger = self.ledger(mirror);

@@ -27,7 +27,6 @@ mod forecast;
 mod layout;
 mod leaders;
 mod pace;
-mod released;
 mod relief;
 mod replication_factor;
 mod room;
@@ -40,9 +39,6 @@ use tidelog_types::{BrokerId, DiskUsage, RaftGroupId, Timestamp, TopicId};
 pub use self::evacuation::reverts;
 pub use self::forecast::{RebuildForecast, forecast, forecast_rebuild, worst_loss};
 use self::layout::Layout;
-pub use self::released::{
-    Plan, PlanInputs, change_replication_factor, evacuate, rebalance, respread, widen,
-};
 pub use self::replication_factor::plan_replication_factor;
 pub use self::room::{Mark, check_room};
 use super::{Machine, MoveReason, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX};

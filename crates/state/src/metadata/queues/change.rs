@@ -15,7 +15,6 @@ use crate::queue::{Delegator, QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueI
 
 /// A change to the queues or exchanges.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum QueueChange {
     /// Creates a queue, and its topic if one is given. It does nothing if the name is taken, so the
     /// proposer must compare the resulting queue with the one that it asked for. A queue that has the id of
@@ -76,7 +75,6 @@ impl QueueChange {
 
 /// The topic of a new queue. The fields are those of [`Command::CreateTopic`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NewQueueTopic {
     /// The topic's name.
     pub name: String,

@@ -21,7 +21,6 @@ pub type RoutedHeader<'a> = (&'a str, Option<&'a [u8]>);
 
 /// How a record reaches a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Hop {
     /// Through a binding, which a user with access to the queue has made.
     Binding,
@@ -31,7 +30,6 @@ pub enum Hop {
 
 /// Routes records to queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Exchange {
     /// How bindings are matched.
     pub kind: ExchangeKind,
@@ -57,7 +55,6 @@ inventory!(Exchange {
 
 /// How an exchange matches its bindings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ExchangeKind {
     /// The routing keys are equal.
     #[default]
@@ -94,7 +91,6 @@ impl ExchangeKind {
 
 /// A rule that sends matching records to a queue or another exchange.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Binding {
     /// The routing key or pattern.
     pub routing_key: String,
@@ -112,7 +108,6 @@ inventory!(Binding {
 
 /// How many of a binding's headers a record must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum HeaderMatch {
     /// All of them.
     All,
@@ -122,7 +117,6 @@ pub enum HeaderMatch {
 
 /// The destination of a binding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Destination {
     /// A queue.
     Queue(QueueId),

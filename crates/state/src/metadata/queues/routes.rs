@@ -12,7 +12,6 @@ use crate::queue::{DeadLetterTarget, Delegator, QualifiedName, Queue, QueueId};
 
 /// Identifies a route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum RouteId {
     /// The dead letters of a queue.
     DeadLetters(QueueId),
@@ -24,7 +23,6 @@ pub enum RouteId {
 
 /// An existing route. The variants are those of [`RouteId`].
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum RouteRef<'a> {
     /// From a queue.
     DeadLetters(&'a Queue),

@@ -15,7 +15,6 @@ use crate::metadata::{Machine, Outcome, Rejection, Reply};
 /// A change to the schema registry. One that names a `revision` is rejected with
 /// `CONDITION_FAILED` if the subject has another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SchemaChange {
     /// Adds a version to a subject.
     Register {
@@ -47,7 +46,6 @@ pub enum SchemaChange {
 
 /// A new value of a setting. `None` removes the setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Setting {
     /// The compatibility level.
     Compatibility(Option<Compatibility>),

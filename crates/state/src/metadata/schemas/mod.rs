@@ -34,7 +34,6 @@ const ENTRY_BYTES: usize = 256;
 
 /// A registered schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredSchema {
     /// A hash of the format, the normalized text and the references. Equivalent schemas share it.
     pub guid: u128,
@@ -70,7 +69,6 @@ impl StoredSchema {
 
 /// A reference from one schema to a version of a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredReference {
     /// The name by which the text refers to it.
     pub name: String,
@@ -92,7 +90,6 @@ impl StoredReference {
 
 /// One version of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SubjectVersion {
     /// The schema.
     pub id: SchemaId,
@@ -107,7 +104,6 @@ inventory!(SubjectVersion {
 
 /// The settings of a subject, or the defaults for all subjects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SubjectSettings {
     /// The compatibility level, if it is set.
     pub compatibility: Option<Compatibility>,
@@ -121,7 +117,6 @@ inventory!(SubjectSettings {
 
 /// A subject that has versions or settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Subject {
     /// The versions, by number.
     pub versions: BTreeMap<u32, SubjectVersion>,

@@ -34,7 +34,6 @@ const EXPIRED_TOKEN_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 /// One change to the security tables. Applying a change twice has the same effect as applying it
 /// once, and deleting something that doesn't exist succeeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SecurityChange {
     /// Creates a user without a password, unless it exists.
     AddUser(String),

@@ -63,7 +63,6 @@ impl User {
 
 /// An API token.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Token {
     /// The random id, which is part of the token's text.
     pub id: u64,

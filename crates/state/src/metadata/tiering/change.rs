@@ -11,7 +11,6 @@ use crate::partition::WriteMode;
 
 /// A change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TieringChange {
     /// Stores a part of another cluster's metadata snapshot.
     Stage {

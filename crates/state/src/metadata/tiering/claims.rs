@@ -27,7 +27,6 @@ stored! {
 
 /// What the claims in a store say about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Custody {
     /// The cluster has not claimed a store yet.
     Unclaimed,

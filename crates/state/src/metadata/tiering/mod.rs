@@ -55,7 +55,6 @@ inventory!(TieringTables {
 
 /// A deleted topic whose objects may still exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeletedTopic {
     /// Its name.
     pub name: TopicName,

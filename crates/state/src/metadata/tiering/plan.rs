@@ -8,7 +8,6 @@ use crate::metadata::MoveReport;
 
 /// What the preview of a restore has found, and what the operator has chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RestorePlan {
     /// For each partition of the new topics, the end of its backup if it has one.
     pub ends: BTreeMap<TopicId, Vec<Option<Offset>>>,
@@ -21,10 +20,8 @@ pub struct RestorePlan {
     /// For a cluster: a checksum that changes when its backup does.
     pub fingerprint: Option<u32>,
     /// The new topics whose missing and damaged records become gaps.
-    #[doc(hidden)]
     pub accepts_loss: BTreeSet<TopicId>,
     /// The first report of the restore. It moves to the cluster's list when the restore starts.
-    #[doc(hidden)]
     pub report: Option<MoveReport>,
 }
 

@@ -16,7 +16,6 @@ pub(in crate::metadata) const UPLOAD_INTERVAL_MS_DEFAULT: i64 = 600_000;
 
 /// What a topic does with the object store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TierMode {
     /// It uploads and evicts nothing. Earlier uploads stay readable until retention deletes them.
     #[default]
@@ -29,7 +28,6 @@ pub enum TierMode {
 
 /// The effective configs of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TierPolicy {
     /// The mode.
     pub mode: TierMode,

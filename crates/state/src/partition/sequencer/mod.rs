@@ -135,32 +135,14 @@ impl Sequencer {
         self.state
     }
 
-    /// The number of entries that the caller has taken to propose to Raft, and whose results are
-    /// not known yet.
-    #[must_use]
-    #[deprecated(note = "Tidelog does not use this count")]
-    pub fn entries_in_flight(&self) -> usize {
-        self.in_flight.len()
-    }
 
-    /// How many accepted batches are waiting to be put into the next entry.
-    #[must_use]
-    #[deprecated(note = "Tidelog does not use this count")]
-    pub fn batches_open(&self) -> usize {
-        self.open.len()
-    }
 
     /// Decides whether to append a validated batch.
     ///
     /// `now` determines which producers are idle enough to evict. It must not run ahead of real
     /// time, even if the clock jumps, or a producer that can still retry could be evicted.
-    pub fn offer(&mut self, batch: &batch::Info, now: Timestamp) -> Decision {
-        self.offer_from(batch, FirstSequence::Zero, now)
-    }
-
-    /// Like [`Sequencer::offer`], but an unknown producer may begin at `start`.
-    #[doc(hidden)]
-    pub fn offer_from(
+    /// An unknown producer may begin at `start`.
+    pub fn offer(
         &mut self,
         batch: &batch::Info,
         start: FirstSequence,
@@ -190,24 +172,13 @@ impl Sequencer {
         if self.state == State::Running && self.offset_next != base_offset {
             return Decision::Reject(ErrorCode::ConditionFailed);
         }
-        self.offer(batch, now)
+        self.offer(batch, FirstSequence::Zero, now)
     }
 
     /// Like [`Sequencer::offer`], for a transactional batch. The batch can open a transaction only
     /// with the `number` under which the coordinator has added this partition to it.
     /// [`Decision::Hold`] also means that the caller must ask the coordinator again.
     pub fn offer_transactional(
-        &mut self,
-        batch: &batch::Info,
-        number: Option<TransactionNumber>,
-        now: Timestamp,
-    ) -> Decision {
-        self.offer_transactional_from(batch, number, FirstSequence::Zero, now)
-    }
-
-    /// Like [`Sequencer::offer_transactional`], but an unknown producer may begin at `start`.
-    #[doc(hidden)]
-    pub fn offer_transactional_from(
         &mut self,
         batch: &batch::Info,
         number: Option<TransactionNumber>,

@@ -3,7 +3,7 @@
 
 use bytes::{Buf, Bytes};
 use tidelog_kafka::{
-    AnyRequest, ApiKey, Decoded, Frame, Request, decode_any_request, encode_request,
+    ApiKey, Decoded, Frame, Request, decode_request, encode_request,
 };
 
 /// The allocation limit: fixed bytes, and bytes per input byte. Each of three nested arrays may
@@ -24,14 +24,14 @@ const ROUND_TRIP_BYTES_MAX: usize = 10_000;
 /// Decodes a frame without its size prefix, and checks that the request survives a round trip.
 pub(crate) fn run(input: &[u8]) -> String {
     drop(tidelog_kafka::client_id(Bytes::copy_from_slice(input)));
-    let decoded = match decode_any_request(Bytes::copy_from_slice(input)) {
+    let decoded = match decode_request(Bytes::copy_from_slice(input)) {
         Ok(decoded) => decoded,
         Err(err) => return err.to_string(),
     };
     if input.len() <= ROUND_TRIP_BYTES_MAX {
         let mut frame = encode(&decoded);
         assert_eq!(frame.get_u32() as usize, frame.remaining());
-        let again = decode_any_request(frame.copy_to_bytes(frame.remaining()));
+        let again = decode_request(frame.copy_to_bytes(frame.remaining()));
         let again = again.expect("an encoded request decodes");
         assert_eq!((&again.header, &again.request), (&decoded.header, &decoded.request));
     }
@@ -72,20 +72,11 @@ fn grow(mut frame: Vec<u8>) -> Vec<u8> {
 
 /// The memory of a valid request, which grows with its strings and arrays.
 fn memory(frame: &[u8]) -> Option<usize> {
-    decode_any_request(Bytes::copy_from_slice(frame)).ok().map(|decoded| decoded.memory)
+    decode_request(Bytes::copy_from_slice(frame)).ok().map(|decoded| decoded.memory)
 }
 
-fn encode(Decoded { header, request, .. }: &Decoded<AnyRequest>) -> Frame {
+fn encode(Decoded { header, request, .. }: &Decoded) -> Frame {
     let (id, version, client) = (header.correlation_id, header.version, &header.client_id);
-    let request = match request {
-        AnyRequest::Original(request) => request,
-        AnyRequest::ListConfigResources(body) => return encode_request(id, version, client, body),
-        AnyRequest::AddressedApiVersions(body) => return encode_request(id, version, client, body),
-        AnyRequest::DescribeTopicPartitions(body) => {
-            return encode_request(id, version, client, body);
-        }
-        other => panic!("add {} to this function", other.api()),
-    };
     macro_rules! encode {
         ($($api:ident)*) => {
             match request { $(Request::$api(body) => encode_request(id, version, client, body),)* }
@@ -103,5 +94,6 @@ fn encode(Decoded { header, request, .. }: &Decoded<AnyRequest>) -> Frame {
         AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit DescribeProducers
         DescribeTransactions ListTransactions ShareGroupHeartbeat ShareGroupDescribe ShareFetch
         ShareAcknowledge DescribeShareGroupOffsets AlterShareGroupOffsets DeleteShareGroupOffsets
+        ListConfigResources DescribeTopicPartitions
     }
 }

@@ -54,7 +54,7 @@ pub(crate) struct PressureArgs {
     partition_rate_max: u32,
     /// Turn off the brokers' throttling of disk reads and bulk writes (`storage.read_percent` and
     /// `limits.bulk_write_bytes`), to measure how much it protects the latency of small writes
-    #[arg(long, alias = "no-giving-way")]
+    #[arg(long)]
     no_throttling: bool,
     /// Number of brokers to start
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]

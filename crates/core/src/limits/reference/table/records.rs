@@ -29,7 +29,7 @@ pub(super) fn rows() -> Vec<Row> {
         .reported(Limit::WriteQueue),
         keyed(
             "producers that wrote to a partition in the last 10 minutes",
-            crate::config::CapacityConfig::default().producers_per_partition.to_string(),
+            crate::config::Config::default().limits.producers_per_partition.to_string(),
             "limits.producers_per_partition",
             "`RESOURCE_EXHAUSTED` for a new producer",
         )

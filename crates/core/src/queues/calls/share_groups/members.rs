@@ -15,7 +15,6 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A member of a share group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Member {
     /// The id that the member has chosen.
     pub id: String,
