@@ -5,7 +5,7 @@
 # `build-image` and deploy/release/build start from a binary, and use only the last stage.
 
 # Follows the version in Cargo.toml, which deploy/release/build verifies.
-ARG VERSION=0.2.0
+ARG VERSION=0.3.0
 # The build context has no git repository.
 ARG COMMIT=unknown
 

@@ -16,4 +16,4 @@ labels:
 
 images:
   - name: tidelog
-    newTag: 0.2.0
+    newTag: 0.3.0

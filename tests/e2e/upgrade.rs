@@ -9,7 +9,7 @@ use crate::command::{BINARY, Ended, run};
 use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on};
 use crate::witness::Witness;
 
-/// The binary of a release. `.ci/full upgrade` runs these tests once for each.
+/// The binary of the previous release, which `.ci/full upgrade` builds.
 pub(crate) fn released() -> PathBuf {
     std::env::var_os("TIDELOG_E2E_RELEASED").expect("TIDELOG_E2E_RELEASED is set").into()
 }

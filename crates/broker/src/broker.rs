@@ -8,7 +8,10 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
 use tidelog_core::config::{Config, HostPort};
-use tidelog_core::{Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, RunError, StartError, Tls, limits};
+use tidelog_core::{
+    Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, RunError, StartError, Tls,
+    limits,
+};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -282,7 +285,8 @@ async fn bind(
     name: Endpoint,
     addresses: &mut BTreeMap<&'static str, ListenerAddress>,
 ) -> Result<Box<dyn Listener>, StartError> {
-    let listener = config.addresses_of(&name.into()).expect("the caller binds listeners that are on");
+    let listener =
+        config.addresses_of(&name.into()).expect("the caller binds listeners that are on");
     let failed = |source| StartError::Bind { name, address: listener.bind.clone(), source };
     let bound = env.network.bind(name, &listener.bind).await.map_err(failed)?;
     let address = ListenerAddress::of(&*bound, &listener.bind, config.advertised(name));
@@ -299,8 +303,8 @@ async fn bind_optional(
     let mut listeners = Vec::new();
     for (endpoint, listener) in config.optional_listeners() {
         if listener.is_some() {
- listeners.push((endpoint.into(), bind(config, env, endpoint, addresses).await?));
-}
+            listeners.push((endpoint.into(), bind(config, env, endpoint, addresses).await?));
+        }
     }
     Ok(listeners)
 }
@@ -317,10 +321,7 @@ async fn bind_networks(
             address: bind.clone(),
             source,
         };
-        listeners.push((
-            id.clone(),
-            env.network.bind(id.endpoint, bind).await.map_err(failed)?,
-        ));
+        listeners.push((id.clone(), env.network.bind(id.endpoint, bind).await.map_err(failed)?));
     }
     Ok(listeners)
 }

@@ -44,7 +44,12 @@ pub use broker::{Broker, Builder, ListenerAddress};
 pub use tidelog_core::admin::ConfigSpec;
 #[cfg(tidelog_faults)]
 pub use tidelog_core::faults;
-pub use tidelog_core::{BoundNetwork, BoxedIo, Config, Endpoint, Environment, Format, FormationError, Identity, IdentityError, Listener, ListenerId, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put, RunError, SledMaps, Software, StartError, TcpNetwork, TlsListener, config, formats, limits, probe_remote, software};
+pub use tidelog_core::{
+    BoundNetwork, BoxedIo, Config, Endpoint, Environment, Format, FormationError, Identity,
+    IdentityError, Listener, ListenerId, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap,
+    Pair, Put, RunError, SledMaps, Software, StartError, TcpNetwork, TlsListener, config, formats,
+    limits, probe_remote, software,
+};
 
 #[doc(hidden)]
 pub use self::console::console_routes;

@@ -9,7 +9,7 @@ use tidelog_proto::v1::produce_records_result::Result as Written;
 use tidelog_proto::v1::{
     ConfigValue, CreateTopicsRequest, NewTopic, ProduceRecordsRequest, Record,
 };
-use tidelog_types::{AUDIT_TOPIC, ErrorCode, FeatureLevel};
+use tidelog_types::{AUDIT_TOPIC, ErrorCode};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -85,11 +85,6 @@ async fn write_queue(core: &Arc<Core>, cluster: &Cluster) {
 
 async fn append(session: &Session, cluster: &Cluster, events: &[Bytes]) -> Result<(), Error> {
     session.core.security_tables()?;
-    if cluster.machine().feature_level() < FeatureLevel::SECURITY {
-        // Older brokers would let any client change the topic.
-        events.iter().for_each(log);
-        return Ok(());
-    }
     if cluster.machine().topic_by_name(AUDIT_TOPIC).is_none() {
         create_topic(session).await?;
     }

@@ -16,6 +16,7 @@ use crate::activity::Activity;
 use crate::audit_writer;
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
+use crate::bootstrap::raise;
 use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::cluster::Phase;
@@ -39,7 +40,10 @@ use crate::schemas::ParsedSchemas;
 use crate::security::Security;
 use crate::tiering::{TieringRuntime, upload_redriven};
 use crate::transactions::coordinator::Completions;
-use crate::{ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls, limits, metrics};
+use crate::{
+    ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls,
+    limits, metrics,
+};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 ///
@@ -182,8 +186,17 @@ impl Core {
         })
     }
 
-    /// The cluster, once the broker is part of one.
+    /// The cluster, once the broker is part of one that serves.
     pub(crate) fn cluster(&self) -> Result<Arc<Cluster>, Error> {
+        let cluster = self.cluster_even_if_held()?;
+        match raise::reason(self, &cluster) {
+            Some(reason) => Err(self.unavailable(&format!("waiting for {reason}"))),
+            None => Ok(cluster),
+        }
+    }
+
+    /// The cluster, for the few calls that its [raise] needs.
+    pub(crate) fn cluster_even_if_held(&self) -> Result<Arc<Cluster>, Error> {
         match &*self.phase.borrow() {
             Phase::Running(cluster) => Ok(Arc::clone(cluster)),
             Phase::Waiting(_) if self.identity.is_some() => Err(self.unavailable("starting")),
@@ -198,7 +211,7 @@ impl Core {
 
     /// The cluster, if there is one.
     pub(crate) fn running(&self) -> Option<Arc<Cluster>> {
-        self.cluster().ok()
+        self.cluster_even_if_held().ok()
     }
 
     /// The broker's id.
@@ -294,8 +307,6 @@ impl Core {
     pub const fn config(&self) -> &Config {
         &self.config
     }
-
-
 
     /// Whether the console answers requests for `host`, a name or an address without a port.
     ///

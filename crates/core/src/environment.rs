@@ -67,7 +67,7 @@ impl Environment {
             clock: Arc::new(SystemClock),
             entropy,
             connector: Arc::new(TcpConnector),
-hooks: None,
+            hooks: None,
             boot,
         };
         Ok(Self {

@@ -135,7 +135,7 @@ mod transactions;
 
 pub use bootstrap::DataDir;
 pub use cluster::log_names::WithTopicNames;
-pub use config::{Config};
+pub use config::Config;
 pub use counters::GaugeGuard;
 pub use endpoint::{Endpoint, ListenerId};
 pub use environment::{Environment, LogFilter, software};
@@ -169,7 +169,9 @@ pub use tidelog_raft::{BoxedIo, REPLICA_CLOSED};
 pub use tidelog_state::metadata::Software;
 pub use tiering::probe_remote;
 pub use tls::{Negotiated, PeerCertificate, Tls, TlsListener};
-pub use topics::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};
+pub use topics::metadata::layout::{
+    BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef,
+};
 pub use transactions::coordinator::Enlistment;
 pub use transactions::kafka::TransactionRef;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use tidelog_proto::v1;
 use tidelog_state::metadata::{Command, Machine, MoveReport};
+use tidelog_types::Timestamp;
 use tidelog_types::inventory::Path;
-use tidelog_types::{FeatureLevel, Timestamp};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
@@ -19,11 +19,6 @@ pub(crate) fn new(path: Path, source: impl ToString, id: u128, time: Timestamp) 
     report.id = id;
     report.time = time;
     report
-}
-
-/// Whether the metadata keeps reports.
-pub(crate) fn are_stored(machine: &Machine) -> bool {
-    machine.feature_level() >= FeatureLevel::REPORTS
 }
 
 /// The stored reports of some paths, oldest first.
@@ -45,7 +40,7 @@ pub(crate) fn merged(machine: &Machine, mut report: MoveReport) -> MoveReport {
 pub(crate) async fn store(cluster: &Cluster, report: MoveReport) -> Result<MoveReport, Error> {
     let machine = cluster.machine();
     let report = merged(&machine, report);
-    if are_stored(&machine) && !machine.move_reports().contains(&report) {
+    if !machine.move_reports().contains(&report) {
         let command = Command::ReportMove { report: Box::new(report.clone()) };
         cluster.propose(&command, Instant::now() + limits::ADMIN_TIMEOUT_DEFAULT).await?;
     }

@@ -11,7 +11,7 @@ use tidelog_types::sync::MutexExt;
 use tokio::net::TcpListener;
 
 use crate::config::HostPort;
-use crate::endpoint::{Endpoint};
+use crate::endpoint::Endpoint;
 
 /// Creates listeners.
 pub trait Network: Send + Sync + fmt::Debug + 'static {
@@ -21,7 +21,6 @@ pub trait Network: Send + Sync + fmt::Debug + 'static {
         name: Endpoint,
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
-
 
     /// An object store that replaces the one at `remote.url`, for a simulation.
     fn object_store(&self) -> Option<std::sync::Arc<dyn tidelog_remote::Store>> {
@@ -111,5 +110,4 @@ impl Network for BoundNetwork {
             None => TcpNetwork.bind(name, address),
         }
     }
-
 }

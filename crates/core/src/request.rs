@@ -27,7 +27,6 @@ impl<'a> PartitionRef<'a> {
     }
 }
 
-
 /// Converts the `timeout_ms` of an admin request into a deadline.
 pub(crate) fn admin_deadline(timeout_ms: u32) -> Result<Instant, Error> {
     let default = limits::ADMIN_TIMEOUT_DEFAULT;

@@ -61,7 +61,6 @@ pub enum RequestError {
     },
 }
 
-
 /// Decodes a request from a frame without its size prefix. Like Kafka, it ignores bytes after the
 /// body, which some releases of librdkafka send.
 ///

@@ -36,7 +36,7 @@ pub use decoder::{DecodeError, ELEMENTS_MAX};
 pub use encoder::Frame;
 pub use frame::client_id;
 pub use frame::{
-    Decoded, Header, RequestError, decode_request, decode_response,
-    decode_response_within, encode_bare, encode_request, encode_response,
+    Decoded, Header, RequestError, decode_request, decode_response, decode_response_within,
+    encode_bare, encode_request, encode_response,
 };
 pub use wire::{Float, Records, Uuid};

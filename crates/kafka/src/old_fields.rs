@@ -8,10 +8,6 @@ use crate::wire::Wire;
 const DEFAULT_CONFIG: i8 = 5;
 const UNKNOWN_SOURCE: i8 = -1;
 
-
-
-
-
 /// The offset that was found, or -1. Version 0 of `ListOffsets` has a list of offsets instead.
 pub(crate) struct ListedOffset;
 

@@ -5,12 +5,12 @@ use bytes::{Buf, Bytes};
 use crate::messages::create_topics::TaggedResponse;
 use crate::messages::metadata::MetadataRequestTopic;
 use crate::messages::{
-    CreateTopicsResponse, ListConfigResourcesRequest, MetadataRequest, MetadataResponse,
-    SaslHandshakeRequest,
+    CreateTopicsResponse, MetadataRequest, MetadataResponse, SaslHandshakeRequest,
 };
 use crate::sample::Sample;
 use crate::{
-    ApiKey, Call, DecodeError, ELEMENTS_MAX, Frame, Request, RequestError, decode_request, decode_response, encode_request, encode_response,
+    ApiKey, Call, DecodeError, ELEMENTS_MAX, Frame, Request, RequestError, decode_request,
+    decode_response, encode_request, encode_response,
 };
 
 /// A sample request and response of one version of an API, without their size prefixes.
@@ -62,10 +62,7 @@ fn every_message_decodes_to_what_was_encoded() {
 fn every_truncated_request_is_rejected() {
     for Exchange { api, version, request, .. } in ApiKey::exchanges() {
         for len in (0..request.len()).rev().step_by(7) {
-            assert!(
-                decode_request(request.slice(..len)).is_err(),
-                "{api} {version}: {len} bytes"
-            );
+            assert!(decode_request(request.slice(..len)).is_err(), "{api} {version}: {len} bytes");
         }
     }
 }
@@ -119,7 +116,6 @@ fn the_client_id_of_an_unsupported_version_is_readable() {
 fn apis_are_listed_once_each_by_ascending_key() {
     assert!(ApiKey::ALL.windows(2).all(|pair| pair[0].number() < pair[1].number()));
 }
-
 
 #[test]
 fn tagged_create_topics_response_differs_only_in_its_tag() {

@@ -173,7 +173,7 @@ impl Sink for Vec<u8> {
 
 impl Sink for SmallVec<u8, 96> {
     fn put(&mut self, bytes: &[u8]) {
-        self.extend_from_slice(bytes);
+        self.extend(bytes);
     }
 }
 

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::thread::JoinHandle;
 
-
 /// A log or votes file that has pending writes.
 pub trait FlushJob: Send + Sync {
     /// Writes and syncs all pending data, then calls its completion callbacks. May block.

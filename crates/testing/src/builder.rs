@@ -3,8 +3,8 @@
 use std::io;
 
 use tempfile::TempDir;
+use tidelog_broker::Config;
 use tidelog_broker::config::{ByteSize, HostPort, InitialBroker, KafkaConfig};
-use tidelog_broker::{Config};
 use tidelog_types::BrokerId;
 use tokio::net::TcpListener;
 

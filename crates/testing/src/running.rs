@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tidelog_broker::{Broker, Environment, Config, StartError};
+use tidelog_broker::{Broker, Config, Environment, StartError};
 use tokio::runtime::{self, Runtime};
 use tokio::time::sleep;
 
@@ -41,10 +41,9 @@ impl Running {
             let started = runtime.spawn(Broker::builder(config.clone(), env).start()).await;
             match started.map_err(std::io::Error::other)? {
                 Ok(broker) => return Ok(Self { broker, runtime }),
-                Err(
-                    StartError::Locked(_)
-                    | StartError::Bind { .. },
-                ) if start_time.elapsed() < RELEASE_TIMEOUT => {
+                Err(StartError::Locked(_) | StartError::Bind { .. })
+                    if start_time.elapsed() < RELEASE_TIMEOUT =>
+                {
                     sleep(RETRY_INTERVAL).await;
                 }
                 Err(source) => {

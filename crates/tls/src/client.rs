@@ -69,7 +69,7 @@ impl ClientTls {
     /// again if that was last done more than [`RELOAD_INTERVAL`] ago.
     pub async fn config(&self) -> Arc<ClientConfig> {
         self.reload_if_due().await;
-        self.config.current()
+        Arc::clone(&self.config.current())
     }
 
     /// Like [`ClientTls::load`], but offers `protocols` in the handshake (ALPN) instead of gRPC.

@@ -93,6 +93,9 @@ impl FeatureLevel {
     /// store is replicated.
     pub const SAFE_DEFAULTS: Self = Self(27);
 
+    /// The lowest level at which brokers serve. A cluster with older data is raised to it first.
+    pub const SERVES_FROM: Self = Self(26);
+
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {

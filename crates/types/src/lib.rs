@@ -70,10 +70,10 @@ mod names;
 pub mod opaque;
 pub mod partitioner;
 mod plural;
-mod shell_word;
 mod positions;
 pub mod queue;
 pub mod schema;
+mod shell_word;
 pub mod sync;
 pub mod transaction;
 pub mod user;
@@ -97,9 +97,9 @@ pub use names::{
 };
 #[doc(hidden)]
 pub use plural::plural;
+pub use positions::{LogIndex, LogPosition, Offset, Term, Timestamp};
 #[doc(hidden)]
 pub use shell_word::shell_word;
-pub use positions::{LogIndex, LogPosition, Offset, Term, Timestamp};
 
 /// Whether the named bug is injected. See the `canary` module.
 #[cfg(tidelog_faults)]

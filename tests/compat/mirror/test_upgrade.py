@@ -1,6 +1,6 @@
-"""A mirror that an earlier release created, through the upgrade of both sites.
+"""A mirror that the previous release created, through the upgrade of both sites.
 
-`TIDELOG_E2E_RELEASED` names the binary of that release, which must have queues and mirrors.
+`TIDELOG_E2E_RELEASED` names the binary of that release.
 """
 
 import os
@@ -12,8 +12,6 @@ from harness.processes import wait_until
 from .peers import SCHEMA_GAP
 
 RELEASED = os.environ.get("TIDELOG_E2E_RELEASED", "")
-# The feature level from which a failover can rewind groups.
-FAILOVERS = 25
 
 pytestmark = [
     pytest.mark.tidelog_only,
@@ -84,11 +82,8 @@ class Workload:
 
     def check_failover_and_failback(self, east, west):
         """Returns the first schema id after the failover."""
-        # An earlier level keeps no offsets to rewind to. Its release does not ask for consent to that.
-        is_upgraded = west.binary != Path(RELEASED).resolve()
-        needs_consent = is_upgraded and west.query("cluster info")["feature_level"] < FAILOVERS
         expected = self.observe(east)
-        west.fail_over("--rewind-groups=false" if needs_consent else "")
+        west.fail_over()
         assert self.observe(west) == expected
         assert list(self.rounds)[-1] in west.receive("jobs")
         self.add_round(west)

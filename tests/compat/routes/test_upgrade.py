@@ -1,6 +1,6 @@
-"""Routes and messages from a release, whose bindings and alternate exchanges may have no user.
+"""Routes and messages from the previous release.
 
-`TIDELOG_E2E_RELEASED` names the binary of that release, which must have queues and mirrors.
+`TIDELOG_E2E_RELEASED` names the binary of that release.
 """
 
 import os
@@ -21,8 +21,6 @@ pytestmark = [
 ]
 
 SHOP = Topology("shop")
-# From this feature level on, routes record their user.
-ROUTES_LEVEL = 23
 
 
 @pytest.fixture
@@ -40,24 +38,13 @@ def declare_retry(user):
     user.amqp.queue_bind("shop.retry", "shop.later")
 
 
-def test_stored_routes_keep_delivering_and_can_get_a_user(old, pytestconfig):
+def test_stored_routes_keep_delivering_and_keep_their_user(old, pytestconfig):
     SHOP.declare(old.new_user(owner_of("shop"), name="app"))
     old.restart(pytestconfig.getoption("binary"))
     assert SHOP.send(old, "upgraded")
-    had_users = old.admin.query("cluster info")["feature_level"] >= ROUTES_LEVEL
     old.admin.run("cluster finalize-upgrade -y")
     assert SHOP.send(old, "finalized")
-    if had_users:
-        SHOP.check_belongs_to(old, old.log_in("app"))
-        return
-    without_user = {route["source"] for route in old.routes("--no-user")}
-    assert without_user == {SHOP.front, SHOP.middle, SHOP.back}
-
-    app = old.log_in("app")
-    app.amqp.queue_bind(SHOP.sink, SHOP.back)
-    assert SHOP.listed(old, "user") == ["app", None, None, "app"]
-    old.admin.run("route adopt --no-user --as app -y")
-    SHOP.check_belongs_to(old, app)
+    SHOP.check_belongs_to(old, old.log_in("app"))
 
 
 def test_waiting_messages_keep_their_keys(old, pytestconfig):

@@ -2,7 +2,6 @@
 
 mod disks;
 mod story;
-mod upgrade;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

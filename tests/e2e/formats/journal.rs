@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use super::{ask, copy, files, home};
 use crate::stage::{Stage, until};
-use crate::upgrade::released;
 
 const RECORDS: [&str; 3] = ["first journaled order", "second journaled order", "third one"];
 
@@ -26,13 +25,6 @@ async fn records_that_are_only_in_a_stored_journal_are_read() {
     }
 }
 
-/// Manifests have no feature level, so a broker that is rolled back after a crash must skip them.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a released binary with a journal in TIDELOG_E2E_RELEASED; .ci/full builds it"]
-async fn a_release_replays_a_journal_with_manifests() {
-    let [_, stored, _] = samples();
-    check(&stored, Stage::with(1, |setup| setup.binary = released()).await).await;
-}
 
 async fn check(stored: &Path, mut stage: Stage) {
     let holders: Vec<_> = files(stored).into_iter().filter(|it| holds(it, RECORDS[0])).collect();

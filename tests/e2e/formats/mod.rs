@@ -6,7 +6,7 @@
 //! on, mirrors, and from folder 14 on, tiered topics with their `bucket`. Folder 15 adds a merged
 //! segment, folder 16 the users of routes, folder 17 claims and recovery points, folder 18 the
 //! ledgers of mirrors, folder 19 a metadata snapshot in the tagged layout, with reports, and folder 20
-//! the fields of the safe defaults.
+//! the fields of the safe defaults. `clusters` has three brokers of each release: see `raise`.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test
 //! --workspace --test e2e formats` adds a new directory. Never modify a released one.
@@ -16,9 +16,9 @@ mod defaults;
 mod events;
 mod journal;
 mod kafka;
-mod migration;
 mod mirrors;
 mod queues;
+mod raise;
 mod security;
 mod tiering;
 mod transactions;
@@ -135,7 +135,7 @@ async fn data_of_every_format_is_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_compacted_topics_of_every_release_are_merged_once_the_upgrade_is_finalized() {
+async fn the_compacted_topics_of_every_release_are_merged_after_the_raise() {
     for folder in ["3", "10", "14"].map(|name| home().join(name)) {
         let quick = "storage.clean_every = '100ms'".parse().unwrap();
         let mut stage = Stage::with(1, |setup| setup.settings = quick).await;
@@ -147,11 +147,9 @@ async fn the_compacted_topics_of_every_release_are_merged_once_the_upgrade_is_fi
         };
         variables.extend(tiering::copy_bucket(&folder, &stage));
         kafka::enable(&mut stage, variables);
-        stage.start_all().await;
-        sleep(Duration::from_secs(1)).await;
         assert!(!has_merged_segment(&stage), "the release could not open this");
+        stage.start_all().await;
         let before = ask(&stage, OF_VIEWS, b"").stdout;
-        ask(&stage, &["cluster", "finalize-upgrade", "--yes"], b"");
         until("a segment is merged", async || has_merged_segment(&stage)).await;
         stage.cluster.kill_all().unwrap();
         stage.start_all().await;

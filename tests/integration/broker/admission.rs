@@ -5,7 +5,7 @@ use tidelog_broker::{Environment, Software};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, FetchRecordsRequest, FetchRecordsResponse};
 use tidelog_types::batch::{Builder, CRC_FROM, Codec, HEADER_BYTES, NewRecord};
-use tidelog_types::{ErrorCode, FeatureLevel, FeatureLevels, Timestamp};
+use tidelog_types::{ErrorCode, FeatureLevels, Timestamp};
 
 use crate::cluster::Cluster;
 use crate::records::{Produce, batch};
@@ -77,26 +77,6 @@ async fn batches_of_every_codec_are_corrected_or_refused_in_the_order_of_the_str
     assert_eq!(code(&bomb), ErrorCode::MessageTooLarge);
     assert!(bomb.message.contains("decompresses to more than"), "{bomb}");
     assert_eq!(cluster.metric(1, "tidelog_in_flight_bytes").await, 0);
-    drop(produce);
-    cluster.stop_all().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn gzip_and_snappy_need_their_feature_level() {
-    let mut cluster = Cluster::prepare(1).await;
-    let levels = FeatureLevels { min: FeatureLevel::FIRST, max: FeatureLevel::PLACEMENT };
-    let system = Environment::system(&cluster.seat(1).config).unwrap();
-    let software = Software::new("0.1.0", "4f2a", levels);
-    cluster.start_broker_in(1, Environment { software, ..system }).await;
-    cluster.ready().await;
-    cluster.create_topic(1, "orders", 1, 1).await;
-    let mut produce = Produce::open(cluster.log(1).await).await;
-    for codec in [Codec::Gzip, Codec::Snappy] {
-        let error = produce.put("orders", 0, zeros(codec, 10, 100, 0)).await.unwrap_err();
-        assert_eq!(code(&error), ErrorCode::UnsupportedCompression);
-        assert!(error.message.contains("finalize-upgrade"), "{error}");
-    }
-    produce.put("orders", 0, zeros(Codec::Lz4, 10, 100, 0)).await.unwrap();
     drop(produce);
     cluster.stop_all().await;
 }

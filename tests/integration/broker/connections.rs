@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::pending;
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Environment, Listener, Endpoint, Network, TcpNetwork, limits};
+use tidelog_broker::{Endpoint, Environment, Listener, Network, TcpNetwork, limits};
 use tidelog_core::BoxedIo;
 use tidelog_proto::v1::{CreateTopicsRequest, Error, ListTopicsRequest, NewTopic};
 use tidelog_types::ErrorCode;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, Config, Environment, Software};
 use tidelog_proto::v1::{
-    ConfigValue, CreateTopicsRequest, DescribeClusterRequest, DescribeClusterResponse, Error,
-    FinalizeUpgradeRequest, FinalizeUpgradeResponse, NewTopic,
+    DescribeClusterRequest, DescribeClusterResponse, Error,
+    FinalizeUpgradeRequest, FinalizeUpgradeResponse,
 };
 use tidelog_types::{ErrorCode, FeatureLevel, FeatureLevels};
 use tokio::time::timeout;
@@ -67,7 +67,7 @@ async fn finalize(
     level: u32,
     validate_only: bool,
 ) -> Result<FinalizeUpgradeResponse, Error> {
-    let request = FinalizeUpgradeRequest { level, validate_only, timeout_ms: 0 };
+    let request = FinalizeUpgradeRequest { level, validate_only, ..Default::default() };
     let answer = cluster.admin(2).await.finalize_upgrade(request).await;
     answer
         .map(tonic::Response::into_inner)
@@ -84,60 +84,60 @@ async fn reason(broker: &Broker) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_level_is_raised_once_every_broker_supports_it_and_not_before() {
-    let mut cluster = formed([(1, 1), (1, 2), (1, 1)]).await;
-    assert_eq!(described(&cluster, 1).await.feature_level, 1, "the lowest of the founders");
-    roll(&mut cluster, 1, (1, 2)).await;
-    let refused = finalize(&cluster, 2, false).await.unwrap_err();
+    let mut cluster = formed([(1, 26), (1, 27), (1, 26)]).await;
+    assert_eq!(described(&cluster, 1).await.feature_level, 26, "the lowest of the founders");
+    roll(&mut cluster, 1, (1, 27)).await;
+    let refused = finalize(&cluster, 27, false).await.unwrap_err();
     assert_eq!(refused.error_code(), Ok(ErrorCode::FeatureUpdateFailed));
-    let named = "not supported by broker 3 (tidelog 0.1.0 (4f2a), supports 1)";
+    let named = "not supported by broker 3 (tidelog 0.26.0 (4f2a), supports 1 to 26)";
     assert!(refused.message.contains(named), "{}", refused.message);
     // Without a target level, the cluster stays at its current level and proposes nothing.
     let newest = finalize(&cluster, 0, false).await.unwrap();
-    assert_eq!((newest.previous_level, newest.level), (1, 1));
+    assert_eq!((newest.previous_level, newest.level), (26, 26));
 
-    roll(&mut cluster, 3, (1, 2)).await;
+    roll(&mut cluster, 3, (1, 27)).await;
     // Roll one broker back. The cluster must notice.
-    roll(&mut cluster, 1, (1, 1)).await;
-    let refused = finalize(&cluster, 2, true).await.unwrap_err();
-    assert!(refused.message.contains("broker 1 (tidelog 0.1.0"), "{}", refused.message);
-    roll(&mut cluster, 1, (1, 2)).await;
+    roll(&mut cluster, 1, (1, 26)).await;
+    let refused = finalize(&cluster, 27, true).await.unwrap_err();
+    assert!(refused.message.contains("broker 1 (tidelog 0.26.0"), "{}", refused.message);
+    roll(&mut cluster, 1, (1, 27)).await;
 
     let would = finalize(&cluster, 0, true).await.unwrap();
-    assert_eq!((would.previous_level, would.level), (1, 2));
-    assert_eq!(would.features.iter().map(|f| f.name.as_str()).collect::<Vec<_>>(), ["compaction"]);
-    assert_eq!(described(&cluster, 2).await.feature_level, 1, "that was a rehearsal");
+    assert_eq!((would.previous_level, would.level), (26, 27));
+    assert_eq!(would.features.iter().map(|f| f.name.as_str()).collect::<Vec<_>>(), ["safe-defaults"]);
+    assert_eq!(described(&cluster, 2).await.feature_level, 26, "that was a rehearsal");
     let raised = finalize(&cluster, 0, false).await.unwrap();
-    assert_eq!((raised.previous_level, raised.level), (1, 2));
+    assert_eq!((raised.previous_level, raised.level), (26, 27));
     for by in 1..=3 {
-        shows(&cluster, by, 2).await;
+        shows(&cluster, by, 27).await;
     }
     let software = described(&cluster, 2).await.brokers.remove(0).software.unwrap();
-    assert_eq!((software.version.as_str(), software.commit.as_str()), ("0.2.0", "4f2a"));
-    assert_eq!((software.feature_level_min, software.feature_level_max), (1, 2));
+    assert_eq!((software.version.as_str(), software.commit.as_str()), ("0.27.0", "4f2a"));
+    assert_eq!((software.feature_level_min, software.feature_level_max), (1, 27));
 
-    let refused = finalize(&cluster, 1, false).await.unwrap_err();
+    let refused = finalize(&cluster, 26, false).await.unwrap_err();
     assert!(refused.message.contains("cannot be lowered"), "{}", refused.message);
     cluster.stop_all().await;
     for id in 1..=3 {
-        start(&mut cluster, id, (1, 2)).await;
+        start(&mut cluster, id, (1, 27)).await;
     }
     cluster.ready().await;
-    assert_eq!(described(&cluster, 3).await.feature_level, 2, "it outlives a restart of all");
+    assert_eq!(described(&cluster, 3).await.feature_level, 27, "it outlives a restart of all");
     cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_went_back_behind_the_level_is_refused_and_serves_nothing() {
-    let mut cluster = formed([(1, 2), (1, 2), (1, 2)]).await;
-    assert_eq!(described(&cluster, 1).await.feature_level, 2, "the newest of all founders");
+    let mut cluster = formed([(1, 27), (1, 27), (1, 27)]).await;
+    assert_eq!(described(&cluster, 1).await.feature_level, 27, "the newest of all founders");
     for (range, expected) in [
         (
-            (1, 1),
-            "the cluster is at feature level 2, but broker 3 supports 1: start it with a newer",
+            (1, 26),
+            "the cluster is at feature level 27, but broker 3 supports 1 to 26: start it with a newer",
         ),
         (
-            (3, 4),
-            "the cluster is at feature level 2, but broker 3 supports 3 to 4: start it with the",
+            (28, 29),
+            "the cluster is at feature level 27, but broker 3 supports 28 to 29: start it with the",
         ),
     ] {
         cluster.stop(3).await;
@@ -150,12 +150,12 @@ async fn a_broker_that_went_back_behind_the_level_is_refused_and_serves_nothing(
     }
     // With no peers running, the broker detects the mismatch from its own metadata.
     cluster.stop_all().await;
-    start(&mut cluster, 3, (1, 1)).await;
+    start(&mut cluster, 3, (1, 26)).await;
     let said = reason(cluster.seat(3).broker.as_ref().unwrap()).await;
-    assert!(said.contains("at feature level 2, but broker 3 supports 1"), "{said}");
+    assert!(said.contains("at feature level 27, but broker 3 supports 1 to 26"), "{said}");
     cluster.stop(3).await;
     for id in 1..=3 {
-        start(&mut cluster, id, (1, 2)).await;
+        start(&mut cluster, id, (1, 27)).await;
     }
     cluster.ready().await;
     cluster.stop_all().await;
@@ -163,16 +163,16 @@ async fn a_broker_that_went_back_behind_the_level_is_refused_and_serves_nothing(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_rejects_its_own_metadata_stops_its_raft_node() {
-    let mut cluster = formed([(1, 2), (1, 2), (1, 2)]).await;
+    let mut cluster = formed([(1, 27), (1, 27), (1, 27)]).await;
     cluster.stop_all().await;
-    start(&mut cluster, 3, (1, 1)).await;
+    start(&mut cluster, 3, (1, 26)).await;
     reason(cluster.seat(3).broker.as_ref().unwrap()).await;
     cluster.expect_no_connection_to(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_does_not_support_the_level_cannot_join() {
-    let mut cluster = formed([(1, 2), (1, 2), (1, 2)]).await;
+    let mut cluster = formed([(1, 27), (1, 27), (1, 27)]).await;
     let (ports, data) = (free_ports(3).await, tempfile::tempdir().unwrap());
     let at = |port: u16| HostPort { host: "127.0.0.1".to_owned(), port };
     let seed = cluster.seat(1).config.listener.internal.bind.clone();
@@ -184,36 +184,11 @@ async fn a_broker_that_does_not_support_the_level_cannot_join() {
     config.listener.client.bind = at(ports[0]);
     config.listener.internal.bind = at(ports[1]);
     config.listener.http.bind = at(ports[2]);
-    let broker = Broker::start(config.clone(), build(&config, 1, 1)).await.unwrap();
+    let broker = Broker::start(config.clone(), build(&config, 1, 26)).await.unwrap();
     let said = reason(&broker).await;
-    assert!(said.contains("at feature level 2, but broker 4 supports 1"), "{said}");
+    assert!(said.contains("at feature level 27, but broker 4 supports 1 to 26"), "{said}");
     broker.stop(Duration::from_secs(5)).await;
-    // Automatic id assignment needs a higher feature level.
-    config.broker_id = None;
-    let said = Broker::start(config.clone(), build(&config, 1, 3)).await.unwrap_err().to_string();
-    assert!(said.contains("joining without a broker_id needs feature level 3"), "{said}");
     assert_eq!(described(&cluster, 1).await.brokers.len(), 3, "it was given no incarnation");
     cluster.stop_all().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_preview_names_the_topics_whose_stored_tiering_configs_will_apply() {
-    let level = FeatureLevel::TIERING.0;
-    let mut cluster = formed([(1, level - 1), (1, level), (1, level)]).await;
-    let enable =
-        ConfigValue { name: "remote.storage.enable".into(), value: "true".to_owned().into() };
-    let topic = NewTopic {
-        name: "old".into(),
-        partitions: 1,
-        replication_factor: 3,
-        configs: vec![enable],
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    cluster.admin(2).await.create_topics(request).await.unwrap();
-    cluster.create_topic(2, "plain", 1, 3).await;
-    roll(&mut cluster, 1, (1, level)).await;
-
-    let warning = finalize(&cluster, 0, true).await.unwrap().warnings.concat();
-    assert!(warning.contains("delete their local data") && warning.ends_with(": old"), "{warning}");
-    cluster.stop_all().await;
-}

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tempfile::TempDir;
-use tidelog_state::partition::FirstSequence;
 use tidelog_log::sim::{CrashPlan, SimDisk};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_server::RaftServiceServer;
@@ -19,6 +18,7 @@ use tidelog_raft::{
     SystemClock, Target, ThreadExecutor,
 };
 use tidelog_state::partition::CompactionPolicy;
+use tidelog_state::partition::FirstSequence;
 use tidelog_types::batch::{Builder, Codec, Info, NewRecord};
 use tidelog_types::{
     Durability, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId, Timestamp,
@@ -494,7 +494,7 @@ impl Cluster {
                 n.wrapping_mul(0x9e37_79b9_7f4a_7c15)
             }),
             connector: Arc::new(dialer),
-hooks: None,
+            hooks: None,
             boot: world.boot.clone(),
         };
         let mut config = NodeConfig::new(id, self.id(), data);

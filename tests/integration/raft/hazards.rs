@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tidelog_state::partition::FirstSequence;
 use tidelog_raft::{Bootstrap, DiskSpace, PartitionConfig, ProposeError, Role};
+use tidelog_state::partition::FirstSequence;
 use tidelog_types::batch::Info;
 use tidelog_types::{NodeId, Offset, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{Instant, sleep, timeout};
@@ -164,7 +164,12 @@ async fn a_hanging_disk_is_detected_and_writes_are_rejected() {
     cluster.produce(1, &["b".to_owned()]).await;
     until("the disk counts as one that hangs", || node.space() == DiskSpace::Hangs).await;
     let batch = batch(2, &["c".to_owned()]);
-    let refused = cluster.partition(leader).enqueue(batch.clone(), Info::read(&batch).unwrap(), FirstSequence::Zero, ());
+    let refused = cluster.partition(leader).enqueue(
+        batch.clone(),
+        Info::read(&batch).unwrap(),
+        FirstSequence::Zero,
+        (),
+    );
     assert!(matches!(refused, Err(ProposeError::DiskHangs)), "{refused:?}");
     cluster.valve(leader).release();
     until("it answers again", || node.space() == DiskSpace::Enough).await;

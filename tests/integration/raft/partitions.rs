@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_state::partition::FirstSequence;
 use tidelog_raft::{Clock, Configs, PartitionConfig, SystemClock};
+use tidelog_state::partition::FirstSequence;
 use tidelog_types::{NodeId, Offset, RaftGroupId};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -180,8 +180,9 @@ async fn batches_whose_record_counts_overflow_an_entry_do_not_stop_the_replica()
     claims[attributes - 4..attributes].copy_from_slice(&crc.to_be_bytes());
     let claims = bytes::Bytes::from(claims);
     let info = tidelog_types::batch::Info::read(&claims).unwrap();
-    let pending: Vec<_> =
-        (0..40).map(|_| partition.enqueue(claims.clone(), info, FirstSequence::Zero, ()).unwrap()).collect();
+    let pending: Vec<_> = (0..40)
+        .map(|_| partition.enqueue(claims.clone(), info, FirstSequence::Zero, ()).unwrap())
+        .collect();
     for (n, outcome) in (0..).zip(pending) {
         let appended = timeout(TIMEOUT, outcome).await.expect("it is answered").unwrap();
         assert_eq!(appended.base_offset, Offset(n * i32::MAX as u64));

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use tidelog_state::partition::FirstSequence;
 use tidelog_raft::{Bootstrap, Partition, PartitionConfig, PendingAppend, ReadPause};
+use tidelog_state::partition::FirstSequence;
 use tidelog_types::batch::Info;
 use tidelog_types::{NodeId, Offset, PartitionId, RaftGroupId};
 use tokio::time::{Instant, timeout};

@@ -437,13 +437,45 @@ fn group_commands_in_turn() -> Vec<group::Command> {
     ]
 }
 
+/// The next release writes every value in the tagged layout, and must be able to roll to and from this one.
+#[test]
+fn every_type_is_read_in_the_tagged_layout() {
+    fn pin<T: TaggedLayout + PartialEq + std::fmt::Debug>(
+        file: &str,
+        decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
+    ) -> String {
+        let path = format!("{}/state/golden/bytes/{file}.hex", env!("CARGO_MANIFEST_DIR"));
+        let text = std::fs::read_to_string(path).unwrap();
+        let last = &text[text.rfind("0000  ").unwrap()..];
+        let digits = last.lines().flat_map(|row| row.split_whitespace().skip(1));
+        let stored = Vec::from_iter(digits.map(|byte| u8::from_str_radix(byte, 16).unwrap()));
+        let value = decode(&stored).unwrap();
+        let bytes = value.encode_tagged();
+        assert_eq!(decode(&bytes), Ok(value), "{file}");
+        format!("{file}\n{}\n", hex(&bytes))
+    }
+    let samples = [
+        pin("group_commands_v1", group::Command::decode),
+        pin("group_snapshot_v4", group::Machine::decode),
+        pin("metadata_commands_v1", metadata::Command::decode),
+        pin("metadata_replies_v1", metadata::decode_reply),
+        pin("metadata_snapshot_v16", metadata::Machine::decode),
+        pin("mode_commands_v1", partition::ModeCommand::decode),
+        pin("partition_command_v1", partition::Command::decode),
+        pin("partition_snapshot_v8", partition::Machine::decode),
+        pin("queue_commands_v1", tidelog_state::queue::Command::decode),
+        pin("transaction_commands_v1", tidelog_state::transaction::Command::decode),
+    ];
+    check("bytes/tagged_layout_v26.hex", &samples.concat());
+}
+
 /// Checks that truncated, extended or corrupted bytes decode to an error or another value, and
 /// never panic. The value must also fit the tagged layout.
 pub(crate) fn survives_corruption<T: TaggedLayout + PartialEq + std::fmt::Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
 ) {
-    assert_eq!(decode(bytes).unwrap().through_tagged_layout(), decode(bytes));
+    assert_eq!(decode(&decode(bytes).unwrap().encode_tagged()), decode(bytes));
     for end in 0..bytes.len() {
         decode(&bytes[..end]).unwrap_err();
     }

@@ -42,7 +42,10 @@ fn grow(partitions: u32) -> Command {
 
 fn placement(cluster: &Cluster) -> (Option<KeyHash>, bool) {
     let topic = cluster.0.topic(TOPIC).unwrap();
-    assert_eq!(tidelog_state::metadata::Machine::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
+    assert_eq!(
+        tidelog_state::metadata::Machine::decode(&cluster.0.encode()).as_ref(),
+        Ok(&cluster.0)
+    );
     (topic.configs.key_hash(), topic.has_placed_keys())
 }
 

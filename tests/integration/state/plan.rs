@@ -93,7 +93,6 @@ fn apply(machine: &Machine, Proposal { moves, loads, .. }: Proposal) -> Machine 
     after
 }
 
-
 fn counts(machine: &Machine, of: impl Fn(&[BrokerId]) -> Vec<BrokerId>) -> Vec<u64> {
     let mut counts: BTreeMap<BrokerId, u64> = all(machine).into_iter().map(|id| (id, 0)).collect();
     for (_, partition) in machine.live_partitions() {
@@ -196,7 +195,6 @@ fn emptied_brokers_keep_nothing_and_the_others_share_it() {
     let takers = BTreeSet::from([BrokerId(3)]);
     assert_eq!(evacuate(&machine, &from, &takers).moves, []);
 }
-
 
 fn ids(ids: &[u32]) -> BTreeSet<BrokerId> {
     ids.iter().map(|id| BrokerId(*id)).collect()

@@ -79,5 +79,3 @@ impl Switch {
         self.0.load(Ordering::Relaxed) > 0
     }
 }
-
-

@@ -71,7 +71,7 @@ pub(crate) fn of_broker(seed: u64, machine: &Machine) -> tidelog_broker::Environ
             disk: Arc::new(machine.disk.clone()),
             flusher: Arc::clone(&machine.flusher) as _,
             executor: Arc::new(tidelog_raft::InlineExecutor),
-hooks: Some(&*HOOKS),
+            hooks: Some(&*HOOKS),
             clock: Arc::new(machine.clock.clone()),
             entropy: Arc::new(numbers(seed)),
             connector: Arc::new(machine.network.clone()),

@@ -8,8 +8,8 @@ use futures_util::future::{BoxFuture, FutureExt, pending, ready};
 use tidelog_core::{Authenticator, Core, Error, Reservation, limits};
 use tidelog_kafka::messages::SaslAuthenticateResponse;
 use tidelog_kafka::{
-    ApiKey, Decoded, Frame, Header, Request, RequestError, client_id, code,
-    decode_request, encode_bare, encode_response,
+    ApiKey, Decoded, Frame, Header, Request, RequestError, client_id, code, decode_request,
+    encode_bare, encode_response,
 };
 use tidelog_types::user::QuotaKey;
 use tokio::io::AsyncRead;

@@ -159,7 +159,9 @@ impl Producer {
                 None => FirstSequence::Zero,
             };
             let ack = match quota.clone().and_then(|()| topic.partition(partition.index)) {
-                Ok(at) => self.appender.append_when_ready(at, batch, transaction, start, deadline).await,
+                Ok(at) => {
+                    self.appender.append_when_ready(at, batch, transaction, start, deadline).await
+                }
                 Err(error) => ready(Err(error.into())).boxed(),
             };
             batches.push(QueuedBatch { index: partition.index, info, ack });

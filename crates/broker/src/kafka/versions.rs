@@ -39,10 +39,7 @@ pub(super) fn supported() -> ApiVersionsResponse {
 }
 
 /// Responds to a client, which may name the cluster and the broker that it meant to reach (KIP-1242).
-pub(super) fn check_address(
-    core: &Core,
-    request: &ApiVersionsRequest,
-) -> ApiVersionsResponse {
+pub(super) fn check_address(core: &Core, request: &ApiVersionsRequest) -> ApiVersionsResponse {
     let error_code = match (&request.cluster_id, u32::try_from(request.node_id)) {
         (None, _) if request.node_id == -1 => return supported(),
         (None, _) | (_, Err(_)) => code::INVALID_REQUEST,

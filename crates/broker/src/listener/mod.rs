@@ -14,7 +14,10 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{Stream, StreamExt, unfold};
 use tidelog_core::config::Proxies;
-use tidelog_core::{Authenticator, BoxedIo, ClientMemory, Core, Endpoint, GaugeGuard, Listener, ListenerId, Negotiated, PeerCertificate, Config, Tls, TlsListener, Transport, limits};
+use tidelog_core::{
+    Authenticator, BoxedIo, ClientMemory, Config, Core, Endpoint, GaugeGuard, Listener, ListenerId,
+    Negotiated, PeerCertificate, Tls, TlsListener, Transport, limits,
+};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, error, warn};

@@ -87,7 +87,6 @@ impl Xml<'_> {
         content(self);
         self.text.extend(["</", name, ">"]);
     }
-
 }
 
 #[cfg(test)]

@@ -90,8 +90,8 @@ impl From<v1::DescribeClusterResponse> for ClusterDescription {
             id: cluster.cluster_id,
             answered_by: BrokerId(cluster.broker_id),
             version: cluster.version,
-            feature_level: level(cluster.feature_level),
-            feature_level_common: level(cluster.feature_level_common),
+            feature_level: FeatureLevel(cluster.feature_level),
+            feature_level_common: FeatureLevel(cluster.feature_level_common),
             controller: cluster.controller_id.map(BrokerId),
             brokers: cluster.brokers.into_iter().map(BrokerDescription::from).collect(),
         }
@@ -128,15 +128,9 @@ impl From<v1::BrokerSoftware> for BrokerSoftware {
         Self {
             version: software.version,
             commit: software.commit,
-            levels: FeatureLevels { min: level(min), max: level(max) },
+            levels: FeatureLevels { min: FeatureLevel(min), max: FeatureLevel(max) },
         }
     }
-}
-
-/// Converts a feature level (like Kafka's `metadata.version`) from a broker's response. Brokers
-/// that predate feature levels send 0.
-fn level(wire: u32) -> FeatureLevel {
-    if wire == 0 { FeatureLevel::FIRST } else { FeatureLevel(wire) }
 }
 
 impl Admin {

@@ -3,7 +3,7 @@
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
-use tidelog_types::FeatureLevel;
+use tidelog_types::{BrokerId, FeatureLevel};
 
 use super::Admin;
 use crate::Error;
@@ -44,7 +44,7 @@ impl Admin {
     /// If a broker does not support the level, the level is below the current one, or no broker can
     /// serve the request.
     pub async fn finalize_upgrade(&self, level: Option<FeatureLevel>) -> Result<Finalized, Error> {
-        self.request_finalize(level, false).await
+        self.request_finalize(level, &[], false).await
     }
 
     /// Returns what [`Admin::finalize_upgrade`] would change, without changing it.
@@ -52,17 +52,38 @@ impl Admin {
     /// # Errors
     /// The same as [`Admin::finalize_upgrade`].
     pub async fn check_finalize(&self, level: Option<FeatureLevel>) -> Result<Finalized, Error> {
-        self.request_finalize(level, true).await
+        self.request_finalize(level, &[], true).await
+    }
+
+    /// Raises a cluster with the data of an older release to the lowest level that serves, without
+    /// waiting for the `lost` brokers. Those can then return only with the new version.
+    ///
+    /// # Errors
+    /// If one of `lost` is running, another broker has not started with the new version, or the
+    /// cluster serves already.
+    pub async fn finalize_upgrade_without(&self, lost: &[BrokerId]) -> Result<Finalized, Error> {
+        self.request_finalize(None, lost, false).await
+    }
+
+    /// Returns what [`Admin::finalize_upgrade_without`] would change, without changing it.
+    ///
+    /// # Errors
+    /// The same as [`Admin::finalize_upgrade_without`].
+    pub async fn check_finalize_without(&self, lost: &[BrokerId]) -> Result<Finalized, Error> {
+        self.request_finalize(None, lost, true).await
     }
 
     async fn request_finalize(
         &self,
         level: Option<FeatureLevel>,
+        lost: &[BrokerId],
         validate_only: bool,
     ) -> Result<Finalized, Error> {
         let level = level.map_or(0, |level| level.0);
         let response = self.change(|mut client, timeout_ms| {
-            let request = v1::FinalizeUpgradeRequest { level, validate_only, timeout_ms };
+            let without_broker_ids = lost.iter().map(|broker| broker.0).collect();
+            let request =
+                v1::FinalizeUpgradeRequest { level, validate_only, timeout_ms, without_broker_ids };
             async move { client.finalize_upgrade(request).await }.boxed()
         });
         let response = response.await?;

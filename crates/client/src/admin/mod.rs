@@ -70,7 +70,6 @@ pub use transactions::{
     OpenTransaction, TransactionDescription, TransactionState, TransactionSummary,
 };
 
-
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Backoff, Channel, Cluster, RESPONSE_BYTES_MAX};
 

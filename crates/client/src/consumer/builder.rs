@@ -134,7 +134,6 @@ impl ConsumerBuilder {
         self
     }
 
-
     /// Sets how long the consumer waits, before it releases a partition, for you to mark or drop the
     /// partition's delivered records. Records that take longer are redelivered. It must be shorter than
     /// the rebalance timeout.
@@ -174,7 +173,6 @@ impl ConsumerBuilder {
         self.config.fetch.decompressed_bytes_max = bytes;
         self
     }
-
 
     /// Sets an option by its Kafka name: `group.id`, `group.instance.id`, `session.timeout.ms`,
     /// `rebalance.timeout.ms`, `enable.auto.commit`, `auto.commit.interval.ms`, `auto.offset.reset`

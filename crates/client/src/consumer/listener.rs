@@ -70,8 +70,6 @@ pub trait AssignmentListener: Send + Sync + 'static {
     }
 }
 
-
-
 /// Which callback to call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
@@ -101,7 +99,6 @@ pub(super) fn erase(listener: impl AssignmentListener) -> Listener {
         .boxed()
     })
 }
-
 
 impl Core {
     /// Calls the application's listener, if it has one.

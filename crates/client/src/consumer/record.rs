@@ -40,7 +40,6 @@ impl ConsumerRecord {
         self.claim.cursor.is_owned()
     }
 
-
     pub(crate) const fn cursor(&self) -> &Arc<Cursor> {
         &self.claim.cursor
     }

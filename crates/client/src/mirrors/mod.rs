@@ -316,8 +316,6 @@ impl Mirror {
         let request = v1::PromoteMirrorRequest {
             name: self.name.clone(),
             topics: topics.iter().map(TopicName::to_string).collect(),
-            // A broker of an earlier release ignores `compare`, and then only previews a failover.
-            failover_gap: Some(0),
             validate_only: true,
             compare: true,
             ..Default::default()

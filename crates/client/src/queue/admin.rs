@@ -218,21 +218,10 @@ impl Queue {
             let reason = "only AMQP and Kafka clients create queues in a namespace";
             return Err(crate::settings::invalid("namespace", &self.name.namespace, reason));
         }
-        let priority_max = new.settings.priority_max;
         let (name, settings) = (self.name().to_owned(), Some(new.settings));
         let request = v1::CreateQueueRequest { name, settings, ..new.request };
         let created = call!(self.calls, create_queue, request).await?;
-        let created = summary(created.summary.unwrap_or_default())?;
-        // A broker of an earlier release ignores the setting.
-        if u32::from(created.settings.priority_max) != priority_max {
-            let reason = "the broker has created the queue without priorities: upgrade the cluster, and create the queue again";
-            return Err(crate::settings::invalid(
-                "priority_max",
-                &priority_max.to_string(),
-                reason,
-            ));
-        }
-        Ok(created)
+        summary(created.summary.unwrap_or_default())
     }
 
     /// Returns the queue's definition and progress.
@@ -291,12 +280,7 @@ impl Queue {
                 return Ok(total);
             }
             total += u64::from(response.moved);
-            if response.end_offsets.is_empty() {
-                // A broker of an earlier release can limit a redrive only by time.
-                request.until_time_ms = Some(response.until_time_ms);
-            } else {
-                request.end_offsets = response.end_offsets;
-            }
+            request.end_offsets = response.end_offsets;
         }
     }
 }

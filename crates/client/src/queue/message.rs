@@ -19,7 +19,6 @@ const REQUEST_BYTES: usize = 1024 * 1024;
 #[must_use]
 pub struct Message {
     record: v1::Record,
-    delay: Option<Duration>,
 }
 
 /// The position of a sent record. For a repeated id, it is that of the first record with the id.
@@ -35,7 +34,7 @@ pub struct Sent {
 impl Message {
     /// Creates a message with this value.
     pub fn new(value: impl Into<Bytes>) -> Self {
-        Self { record: v1::Record { value: Some(value.into()), ..Default::default() }, delay: None }
+        Self { record: v1::Record { value: Some(value.into()), ..Default::default() } }
     }
 
     /// Sets the key. An ordered queue delivers the records of a key one at a time, in order.
@@ -56,9 +55,8 @@ impl Message {
     }
 
     /// Delivers the message this long after the queue has stored it. At most 30 days.
-    pub fn delay(mut self, delay: Duration) -> Self {
-        self.delay = Some(delay);
-        self
+    pub fn delay(self, delay: Duration) -> Self {
+        self.header(DELAY, millis(delay).to_string())
     }
 
     /// Delivers the message at this time, at most 30 days ahead.
@@ -75,17 +73,6 @@ impl Message {
     /// default is 0, the lowest.
     pub fn priority(self, priority: u8) -> Self {
         self.header(PRIORITY, priority.to_string())
-    }
-
-    fn into_record(self, now: Timestamp) -> v1::Record {
-        match self.delay {
-            // A broker of an earlier release knows only the time. Later ones use the duration.
-            Some(delay) => self
-                .deliver_at(Timestamp(now.0.saturating_add_unsigned(millis(delay))))
-                .header(DELAY, millis(delay).to_string()),
-            None => self,
-        }
-        .record
     }
 }
 
@@ -108,9 +95,8 @@ impl Queue {
         &self,
         messages: impl IntoIterator<Item = Message>,
     ) -> Vec<Result<Sent, Error>> {
-        let now = self.calls.cluster.environment().clock.now();
         let mut records: &[_] =
-            &messages.into_iter().map(|it| it.into_record(now)).collect::<Vec<_>>();
+            &messages.into_iter().map(|message| message.record).collect::<Vec<_>>();
         let mut results = Vec::with_capacity(records.len());
         while !records.is_empty() {
             let (request, rest) = records.split_at(request_length(records));

@@ -107,7 +107,6 @@ impl ReaderBuilder {
         self
     }
 
-
     /// Looks up the topics and starts fetching. [`Position::Latest`] is resolved before this
     /// returns, so the reader sees every record that is written afterwards.
     ///

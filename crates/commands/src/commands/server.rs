@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tidelog_broker::config::{ConfigError, LogConfig, LogFormat, MemoryFit};
-use tidelog_broker::{Broker, Environment, LogFilter, Config, StartError, logging};
+use tidelog_broker::{Broker, Config, Environment, LogFilter, StartError, logging};
 use tracing::{error, info, warn};
 
 use crate::commands::{cgroup, doctor, version};

@@ -18,9 +18,7 @@ impl Risks {
     /// describe.
     pub(crate) async fn of(client: &Client, changes: &ChangeSet) -> Result<Self, Failure> {
         match client.preview(changes).await.map_err(Failure::from) {
-            Err(failure) if failure.is(ErrorCode::Unsupported) || failure.is_denied() => {
-                Ok(Self::Unknown(failure.to_string()))
-            }
+            Err(failure) if failure.is_denied() => Ok(Self::Unknown(failure.to_string())),
             risks => risks.map(Self::Known),
         }
     }

@@ -115,7 +115,6 @@ impl BasicOptions {
         flags.into_iter().flatten().collect()
     }
 
-
     /// Returns the writer for results, in the selected format.
     #[must_use]
     pub fn output(&self) -> Output {

@@ -32,7 +32,6 @@ pub(crate) fn thousands(number: u64) -> String {
     grouped
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -43,5 +42,4 @@ mod tests {
             assert_eq!(thousands(number), text);
         }
     }
-
 }

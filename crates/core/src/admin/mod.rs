@@ -79,13 +79,6 @@ impl Admin {
         Self { validate_only, ..self }
     }
 
-    /// The cluster's feature level, as far as this broker knows it.
-    #[must_use]
-    pub fn feature_level(&self) -> tidelog_types::FeatureLevel {
-        let cluster = self.session.core.running();
-        cluster.map_or(tidelog_types::FeatureLevel::FIRST, |it| it.machine().feature_level())
-    }
-
     /// The time until the deadline, for use as the `timeout_ms` of another [`Session`] call.
     ///
     /// # Errors

@@ -27,7 +27,8 @@ impl Responses {
     pub(super) async fn collect(config: &Config, env: &Environment, handshake: &Handshake) -> Self {
         let me = &handshake.question();
         let ask = async |address: &str, expected| {
-            let response = tidelog_raft::handshake(&*env.node.connector, address, expected, me).await;
+            let response =
+                tidelog_raft::handshake(&*env.node.connector, address, expected, me).await;
             response.map_err(|err| err.to_string())
         };
         let initial = fellow_founders(config)

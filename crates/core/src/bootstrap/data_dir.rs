@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::Core;
+use crate::startup_error::RunError;
 
 /// The permission bits of the group and of other users.
 const SHARED: u32 = 0o077;
@@ -20,10 +21,21 @@ const STICKY: u32 = 0o1000;
 /// long after a removal.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Makes the data directory private, unless it is simulated.
+pub(super) async fn protect(core: &Core) -> Result<(), RunError> {
+    if !core.env.lock_data_dir {
+        return Ok(());
+    }
+    let dir = core.config.data_dir.clone();
+    core.env.blocking(move || make_private(&dir)).await.flatten().map_err(|err| {
+        RunError::Node(format!("cannot make {} private: {err}", core.config.data_dir.display()))
+    })
+}
+
 /// Makes everything in `dir` private to the broker's user. If the directory itself is not the broker's
 /// own, such as a container's volume, restricts each of the broker's entries instead. New entries are
 /// private when they are created.
-pub(super) fn make_private(dir: &Path) -> io::Result<()> {
+fn make_private(dir: &Path) -> io::Result<()> {
     let user = rustix::process::geteuid().as_raw();
     let restrict = |path: &Path, mode: u32| match mode & SHARED {
         0 => Ok(()),

@@ -4,6 +4,7 @@
 //! with their `contacts` in a `handshake` before any Raft message, so a broker with a wiped disk
 //! never votes under its old identity. Then `run` opens the metadata Raft group and starts the
 //! background tasks, `registry` publishes the broker's addresses, and `data_dir` guards its files.
+//! A cluster with the data of an older release serves only after the `raise`.
 
 mod contacts;
 mod data_dir;
@@ -12,6 +13,7 @@ mod formation;
 pub(crate) mod handshake;
 mod join;
 mod levels;
+pub(crate) mod raise;
 mod registry;
 mod replacement;
 mod run;
@@ -25,7 +27,7 @@ use tidelog_types::BrokerId;
 use self::formation::{Bootstrapped, bootstrap};
 use self::handshake::Handshake;
 use crate::auth::Authorizer;
-use crate::config::{Config};
+use crate::config::Config;
 use crate::environment::{Environment, create_dir_all};
 use crate::identity;
 use crate::identity::{Identity, IdentityError};
@@ -40,7 +42,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if needed, locks it, makes it private, and reads the broker's identity.
+    /// Creates the directory if needed, locks it, and reads the broker's identity.
     #[inline(never)]
     pub fn open<'a>(
         config: &'a Config,
@@ -80,9 +82,6 @@ async fn open_data_dir(config: &Config, env: &Environment) -> Result<DataDir, St
         create_dir_all(&*disk, &data).map_err(unusable)?;
         let lock = if lock { Some(DataLock::acquire(&data).map_err(locked)?) } else { None };
         let identity = Identity::read(&*disk, &data, broker)?;
-        if lock.is_some() {
-            data_dir::make_private(&data).map_err(unusable)?;
-        }
         if identity.is_some() {
             identity::joined(&*disk, &data)?;
         }

@@ -13,6 +13,7 @@ use tracing::{info, warn};
 
 use super::contacts::Responses;
 use super::handshake::Handshake;
+use super::raise::SERVES_FROM;
 use super::{formation, levels};
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
@@ -24,8 +25,8 @@ use crate::identity::{FIRST_INCARNATION, Identity};
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long to wait for all initial brokers to report the feature levels that they support. After
-/// that, the cluster forms at the lowest level, because a level can be raised later but never
-/// lowered.
+/// that, the cluster forms at the lowest level that serves, because a level can be raised later but
+/// never lowered.
 const FEATURE_LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout of one attempt to register this broker or to form the cluster.
@@ -173,7 +174,7 @@ async fn form(
         Some(level) => level,
         None if begun.elapsed() < FEATURE_LEVELS_TIMEOUT => return Ok(()),
         None => {
-            let level = handshake.levels().min;
+            let level = handshake.levels().min.max(SERVES_FROM);
             warn!(%level, "an initial broker did not report its feature levels, forming the cluster at the lowest level");
             level
         }

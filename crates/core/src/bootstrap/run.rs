@@ -19,7 +19,7 @@ use tracing::{error, warn};
 
 use super::formation::{Bootstrapped, bootstrap, is_founder};
 use super::registry::{self, Advertised};
-use super::{data_dir, handshake, join};
+use super::{data_dir, handshake, join, raise};
 use crate::clients::arbiter::Arbiter;
 use crate::cluster::connections::Peers;
 use crate::cluster::view::View;
@@ -29,7 +29,7 @@ use crate::controller::{balancer, voters};
 use crate::core::Core;
 use crate::endpoint::Endpoint;
 use crate::identity::Identity;
-use crate::replicas::{features, leaders, reassignment, reconcile, repair};
+use crate::replicas::{leaders, reassignment, reconcile, repair};
 use crate::security::{self};
 use crate::startup_error::RunError;
 use crate::{audit_writer, groups, queues, transactions};
@@ -37,6 +37,9 @@ use crate::{audit_writer, groups, queues, transactions};
 /// The subdirectory of the data directory that holds the read-optimized copy of the metadata (see
 /// `cluster::view`).
 const VIEW_DIR: &str = "view";
+
+/// The background tasks. One that fails stops the broker, with its reason.
+type Tasks = JoinSet<Result<(), String>>;
 
 impl Core {
     /// Finds the cluster, opens the Raft node and runs the background tasks until one of them
@@ -70,6 +73,8 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     };
     let Bootstrapped { identity, initialize, peers } =
         bootstrap(&core.config, &core.env, core.identity.clone(), &handshake, waiting).await?;
+    // A start that is refused has changed nothing up to here.
+    data_dir::protect(&core).await?;
     let internal = advertised.iter().find(|(name, _)| *name == Endpoint::Internal);
     let internal = internal.map(|(_, address)| address.to_string());
     let node = NodeConfig { address: internal, ..node_config(&core.config, &identity) };
@@ -114,32 +119,52 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     let arbiter = Arbiter::new(clients, own, Arc::clone(&core.limits), read_ahead_max);
     tasks.spawn(never_fails(arbiter.run()));
     tasks.spawn(never_fails(security::follow(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(audit_writer::write(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(reconcile::follow(Arc::clone(&cluster), core.config().clone())));
     tasks.spawn(never_fails(repair::quarantine_corrupt(Arc::clone(&cluster))));
-    tasks.spawn(never_fails(leaders::report(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(leaders::balance(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(leaders::shed_leadership(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(reassignment::follow(Arc::clone(&cluster))));
     tasks.spawn(never_fails(connectivity::log_changes(Arc::clone(&cluster))));
-    tasks.spawn(never_fails(voters::follow(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(balancer::follow(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks
-        .spawn(never_fails(groups::coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(groups::coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));
-    let transactions = transactions::coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster));
-    tasks.spawn(never_fails(transactions));
-    tasks.spawn(never_fails(queues::leader::supervise(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(queues::delete_orphans(Arc::clone(&core), Arc::clone(&cluster))));
-    let readers = crate::queue_readers::share_read_topics(Arc::clone(&core), Arc::clone(&cluster));
-    tasks.spawn(never_fails(readers));
-    tasks.spawn(never_fails(crate::index::supervise(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(crate::activity::record(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(crate::mirror::supervise(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(crate::tiering::supervise(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(features::enable(Arc::clone(&core), Arc::clone(&cluster))));
     let (config, env) = (core.config().clone(), core.env.clone());
-    tasks.spawn(registry::follow(cluster, config, env, identity, advertised, handshake).boxed());
+    let registered =
+        registry::follow(Arc::clone(&cluster), config, env, identity, advertised, handshake);
+    tasks.spawn(registered.boxed());
+    tokio::select! {
+        biased;
+        ended = supervise(&mut tasks) => return ended,
+        () = raise::complete(&core, &cluster).boxed() => {}
+    }
+    serve(&core, &cluster, &mut tasks);
+    supervise(&mut tasks).await
+}
+
+/// Starts the tasks that open the replicas and run the features.
+fn serve(core: &Arc<Core>, cluster: &Arc<Cluster>, tasks: &mut Tasks) {
+    // An older release cannot read these formats, and could still be started before the raise.
+    cluster.node.enable_journal(core.config.journal.partitions_min as usize);
+    cluster.node.enable_journal_reuse();
+    cluster.node.enable_merging();
+    cluster.node.set_producers_max(core.config.limits.producers_per_partition);
+    tasks.spawn(never_fails(audit_writer::write(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(reconcile::follow(Arc::clone(cluster), core.config().clone())));
+    tasks.spawn(never_fails(leaders::report(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(leaders::balance(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(leaders::shed_leadership(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(reassignment::follow(Arc::clone(cluster))));
+    tasks.spawn(never_fails(voters::follow(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(balancer::follow(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(groups::coordinator::maintain(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(groups::coordinator::measure(Arc::clone(core), Arc::clone(cluster))));
+    let transactions = transactions::coordinator::maintain(Arc::clone(core), Arc::clone(cluster));
+    tasks.spawn(never_fails(transactions));
+    tasks.spawn(never_fails(queues::leader::supervise(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(queues::delete_orphans(Arc::clone(core), Arc::clone(cluster))));
+    let readers = crate::queue_readers::share_read_topics(Arc::clone(core), Arc::clone(cluster));
+    tasks.spawn(never_fails(readers));
+    tasks.spawn(never_fails(crate::index::supervise(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(crate::activity::record(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(crate::mirror::supervise(Arc::clone(core), Arc::clone(cluster))));
+    tasks.spawn(never_fails(crate::tiering::supervise(Arc::clone(core), Arc::clone(cluster))));
+}
+
+/// Waits until a task fails.
+async fn supervise(tasks: &mut Tasks) -> Result<(), RunError> {
     while let Some(ended) = tasks.join_next().await {
         match ended {
             Ok(Ok(())) => {}

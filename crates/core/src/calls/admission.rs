@@ -69,9 +69,4 @@ impl Core {
     pub fn open_calls(&self) -> u64 {
         self.counts.of(Limit::Calls).used() as u64
     }
-
-
-
-
-
 }

@@ -39,7 +39,7 @@ use tidelog_state::metadata::{Broker, Machine, Software};
 use tidelog_state::partition::CompactionPolicy;
 use tidelog_types::opaque::Opaque;
 use tidelog_types::{
-    BrokerId, ErrorCode, NodeId, Offset, PartitionId, RaftGroupId, TopicId, plural,
+    BrokerId, ErrorCode, FeatureLevel, NodeId, Offset, PartitionId, RaftGroupId, TopicId, plural,
 };
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
@@ -147,6 +147,13 @@ impl Cluster {
     /// The metadata as applied on this broker.
     pub(crate) fn machine(&self) -> Arc<Machine> {
         Arc::clone(&self.machine.borrow())
+    }
+
+    /// Whether the broker waits for the cluster's [raise](crate::bootstrap::raise).
+    pub(crate) fn is_held(&self) -> bool {
+        // Empty metadata has the lowest level too, but is only waiting to be formed or replayed.
+        let machine = self.machine.borrow();
+        machine.feature_level() < FeatureLevel::SERVES_FROM && machine.cluster().is_some()
     }
 
     /// Subscribes to metadata changes.

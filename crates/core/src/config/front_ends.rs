@@ -1,6 +1,6 @@
 //! The listeners that are off unless they are configured.
 
-use super::{HostPort, ListenerConfig, ListenerTls, Config, Span};
+use super::{Config, HostPort, ListenerConfig, ListenerTls, Span};
 use crate::endpoint::{Endpoint, ListenerId};
 
 /// A listener that is off by default. Its clients are never told an address, so it advertises none.

@@ -2,7 +2,10 @@
 
 use super::networks;
 use super::values::{Value, within};
-use super::{AuthorizationMode, CertificatePrincipal, ClientAuth, NetworkListener, Proxies, Config, TlsMode, TokenHash};
+use super::{
+    AuthorizationMode, CertificatePrincipal, ClientAuth, Config, NetworkListener, Proxies, TlsMode,
+    TokenHash,
+};
 use crate::endpoint::ListenerId;
 
 /// A config key, whose value is stored in a `T`.
@@ -335,7 +338,7 @@ keys! {
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "1000000";
     "The maximum number of open fetch streams. Further streams fail with `RESOURCE_EXHAUSTED`. Each takes memory from `limits.client_bytes`."
     "limits.producers_per_partition": u32 = limits.producers_per_partition in "10000" to "300000";
-    "The most idempotent producers that may write to one partition within 10 minutes, which is how long it remembers each to detect retries. Further ones must retry. Below feature level 21, the limit is 10000. A higher value uses more [memory](limits.md#memory)."
+    "The most idempotent producers that may write to one partition within 10 minutes, which is how long it remembers each to detect retries. Further ones must retry. A higher value uses more [memory](limits.md#memory)."
     "raft.heartbeat": Span = raft.heartbeat in "10ms" to "1s";
     "The interval between heartbeats. One heartbeat, sent at least every 500 ms, covers all partitions that two brokers share. A partition sends its own only to a replica that is behind. A leader stops serving when a majority of replicas has not responded for 2 s, so with a long interval a single lost heartbeat can interrupt service."
     "raft.election_min": Span = raft.election_min in "50ms" to "60s";

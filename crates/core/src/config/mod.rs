@@ -40,9 +40,12 @@ pub use networks::NetworkListener;
 pub use proxies::{Proxies, ProxyConfig};
 pub use reference::reference;
 pub use remote::RemoteConfig;
+pub use sections::{
+    GroupsConfig, JournalConfig, KafkaConfig, LimitsConfig, ListenerConfig, Listeners, LogConfig,
+    MirrorConfig, RaftConfig, ReplicasConfig, StorageConfig, TransactionsConfig,
+};
 pub(crate) use security::is_loopback;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
-pub use sections::{GroupsConfig, JournalConfig, KafkaConfig, LimitsConfig, ListenerConfig, Listeners, LogConfig, MirrorConfig, RaftConfig, ReplicasConfig, StorageConfig, TransactionsConfig};
 pub use text::{TextReader, expand_home, read_text, read_text_from};
 pub use tidelog_auth::token::TokenHash;
 pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};
@@ -137,8 +140,8 @@ impl Default for Config {
                 calls: 150_000,
                 connections: 10_000,
                 fetch_streams: 100_000,
-client_bytes: None,
-producers_per_partition: 100_000,
+                client_bytes: None,
+                producers_per_partition: 100_000,
             },
             raft: RaftConfig {
                 heartbeat: Span::ms(500),
@@ -147,7 +150,7 @@ producers_per_partition: 100_000,
                 probe: Span::ms(200),
                 probe_missed: Span::ms(900),
                 sleep_after: Span::ms(3_000),
-bootstrap_wait: None,
+                bootstrap_wait: None,
             },
             storage: StorageConfig {
                 flush_threads: 8,
@@ -163,29 +166,29 @@ bootstrap_wait: None,
                 scrub_rate_max: ByteSize::mib(10),
                 compact_rate_max: ByteSize::mib(50),
                 compact_keys: ByteSize::mib(64),
-encrypted_disks: false,
+                encrypted_disks: false,
             },
             replicas: ReplicasConfig {
                 move_rate_max: ByteSize::mib(100),
                 rebuild_after: Span::ms(0),
-respread_after: Span::ms(600_000),
-auto_replace: false,
+                respread_after: Span::ms(600_000),
+                auto_replace: false,
             },
             groups: GroupsConfig { coordinators: 16 },
             log: LogConfig { level: LogLevel::Info, format: LogFormat::Text },
-kafka: KafkaConfig::default(),
-tls: TlsConfig::default(),
-security: SecurityConfig::default(),
-journal: JournalConfig::default(),
-transactions: TransactionsConfig::default(),
-amqp: AmqpListener::default(),
-sqs: OptionalListener::default(),
-console: ConsoleListener::default(),
-registry: OptionalListener::default(),
-networks: Vec::new(),
-mirror: MirrorConfig::default(),
-remote: RemoteConfig::default(),
-proxies: ProxyConfig::default(),
+            kafka: KafkaConfig::default(),
+            tls: TlsConfig::default(),
+            security: SecurityConfig::default(),
+            journal: JournalConfig::default(),
+            transactions: TransactionsConfig::default(),
+            amqp: AmqpListener::default(),
+            sqs: OptionalListener::default(),
+            console: ConsoleListener::default(),
+            registry: OptionalListener::default(),
+            networks: Vec::new(),
+            mirror: MirrorConfig::default(),
+            remote: RemoteConfig::default(),
+            proxies: ProxyConfig::default(),
         }
     }
 }
@@ -244,7 +247,6 @@ impl Config {
         BrokerId(self.broker_id.unwrap_or_default())
     }
 
-
     /// The configured advertised address of a listener. The internal listener falls back to this
     /// broker's entry in `initial_brokers`. `None` means that the bound address is advertised.
     #[must_use]
@@ -261,7 +263,6 @@ impl Config {
             mine.filter(|_| name == Endpoint::Internal).map(|one| &one.address)
         })
     }
-
 
     /// The address at which the other brokers reach this one, unless its port is chosen at startup.
     pub(crate) fn internal_address(&self) -> &HostPort {

@@ -1,7 +1,6 @@
 //! The `network` section: further gRPC and Kafka listeners, whose clients get other addresses.
 
-
-use super::{HostPort, ListenerConfig, ListenerTls, Proxies, Config};
+use super::{Config, HostPort, ListenerConfig, ListenerTls, Proxies};
 use crate::endpoint::{Endpoint, ListenerId};
 use crate::limits::NETWORKS_MAX;
 

@@ -6,7 +6,18 @@ use super::keys::{KEYS, Key, NETWORK_KEYS};
 use super::{Config, NetworkListener};
 
 /// The sections that are printed even if they have only defaults.
-const ALWAYS: [&str; 10] = ["", "listener.client", "listener.internal", "listener.http", "limits", "raft", "storage", "replicas", "groups", "log"];
+const ALWAYS: [&str; 10] = [
+    "",
+    "listener.client",
+    "listener.internal",
+    "listener.http",
+    "limits",
+    "raft",
+    "storage",
+    "replicas",
+    "groups",
+    "log",
+];
 
 /// The keys of each section, in the order of the table.
 #[derive(Default)]
@@ -92,7 +103,6 @@ mod tests {
     fn parse(text: &str) -> toml::Value {
         toml::Value::Table(text.parse().unwrap())
     }
-
 
     #[test]
     fn the_kafka_section_is_printed_if_its_listener_is_on() {

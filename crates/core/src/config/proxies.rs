@@ -83,7 +83,6 @@ impl Value for Proxies {
     }
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::keys::{KEYS, Key, NETWORK_KEYS, variable_of};
-use super::{NetworkListener, Config};
+use super::{Config, NetworkListener};
 use crate::endpoint::Endpoint;
 
 const HEAD: &str = "# Broker configuration

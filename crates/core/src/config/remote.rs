@@ -124,4 +124,3 @@ impl Value for Proxy {
         self.to_string()
     }
 }
-

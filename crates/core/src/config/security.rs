@@ -8,7 +8,7 @@ use tidelog_types::acl::{ANY_USER, validate_principal};
 use tidelog_types::user::ANONYMOUS_USER;
 
 use super::values::{Value, toml_list, words};
-use super::{HostPort, ListenerTls, Config, TlsMode};
+use super::{Config, HostPort, ListenerTls, TlsMode};
 use crate::endpoint::{Endpoint, ListenerId};
 
 /// The keys in `security`.
@@ -193,7 +193,6 @@ pub(crate) fn is_loopback(address: &HostPort) -> bool {
     address.host == "localhost" || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-
 impl Value for Vec<TokenHash> {
     const TYPE: &'static str = "list of SHA-256 hashes";
     const HINT: Option<&'static str> = Some("the 64 hexadecimal digits of the hash, not the token");
@@ -248,7 +247,7 @@ impl Value for Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{ConfigError, Config};
+    use crate::config::{Config, ConfigError};
 
     const ADMINS: &str = "SECURITY_ADMINS=User:CN=a,O=b,Group:oidc:ops";
 

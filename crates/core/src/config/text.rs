@@ -99,12 +99,14 @@ impl<R: Read> Read for TextReader<R> {
                 None => {}
             }
             let bytes = self.input.fill_buf()?;
-            let (mut text, is_last) = (String::with_capacity(2 * bytes.len() + 8), bytes.is_empty());
+            let (mut text, is_last) =
+                (String::with_capacity(2 * bytes.len() + 8), bytes.is_empty());
             let (result, read) =
                 decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
             self.input.consume(read);
             self.decoded = Cursor::new(text);
-            self.end = (is_last || matches!(result, DecoderResult::Malformed(..))).then_some(result);
+            self.end =
+                (is_last || matches!(result, DecoderResult::Malformed(..))).then_some(result);
         }
         self.decoded.read(buffer)
     }

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-
 use super::values::{Value, words};
 use crate::endpoint::{Endpoint, ListenerId};
 
@@ -144,7 +143,7 @@ impl ClientAuth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{ConfigError, Config};
+    use crate::config::{Config, ConfigError};
 
     fn load(keys: &str) -> Result<Config, ConfigError> {
         let base = "BROKER_ID=1 DATA_DIR=d INITIAL_BROKERS=1@h:7171".split(' ').map(str::to_owned);

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_state::metadata::{KeyConfig, Machine, Topic};
-use tidelog_types::{ErrorCode, FeatureLevel, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{ErrorCode, PartitionId, RaftGroupId, TopicId};
 use tokio::time::Instant;
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::forward::Rpc;
 use crate::cluster::route::{Policy, Repeat, is_temporary};
-use crate::cluster::{Cluster, rejected, unknown_topic};
+use crate::cluster::{Cluster, unknown_topic};
 use crate::key_placement::confirm_in_background;
 use crate::partition::partition_of;
 use crate::request::admin_deadline;
@@ -42,15 +42,10 @@ impl<'a> Call<'a> {
         session.authorize(operation, Resource::Topic(topic))?;
         let cluster = session.core.cluster()?;
         let id = cluster.find_fresh(topic, 0, "").await?.topic;
-        let has_level =
-            |it: &Machine| it.require(FeatureLevel::KEYS, "KeyService").map_err(rejected);
         let mut machine = cluster.machine();
-        if has_level(&machine).is_err()
-            || !is_suitable(machine.topic(id).and_then(|it| it.configs.key_config()))
-        {
+        if !is_suitable(machine.topic(id).and_then(|it| it.configs.key_config())) {
             cluster.refresh().await?;
             machine = cluster.machine();
-            has_level(&machine)?;
         }
         machine.topic(id).ok_or_else(|| unknown_topic(topic))?;
         Ok(Self { session, cluster, deadline, machine, topic: id })

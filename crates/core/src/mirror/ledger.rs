@@ -1,13 +1,10 @@
-//! Reads and changes a mirror's [`Ledger`]. Below the feature level `failovers`, only the controller's
-//! memory has it.
+//! Changes a mirror's [`Ledger`] in the metadata.
 
 use tidelog_state::metadata::{Ledger, MirrorChange, Section};
-use tidelog_types::FeatureLevel;
-use tidelog_types::sync::MutexExt;
 
 use super::link::change;
+use crate::Error;
 use crate::cluster::Cluster;
-use crate::{Core, Error};
 
 /// The size at which a command takes no more entries.
 const COMMAND_BYTES: usize = 512 << 10;
@@ -15,31 +12,14 @@ const COMMAND_BYTES: usize = 512 << 10;
 /// Keys with their new values. `None` removes an entry.
 pub(super) type Entries = Vec<(String, Option<String>)>;
 
-/// Whether the metadata has the ledgers.
-pub(super) fn is_replicated(cluster: &Cluster) -> bool {
-    cluster.machine().feature_level() >= FeatureLevel::FAILOVERS
-}
-
-pub(super) fn read(core: &Core, cluster: &Cluster, name: &str) -> Ledger {
-    if is_replicated(cluster) {
-        return cluster.machine().ledger(name);
-    }
-    core.mirrors.ledgers.locked().get(name).cloned().unwrap_or_default()
-}
-
 /// Stores those of `entries` that differ.
 pub(super) async fn record(
-    core: &Core,
     cluster: &Cluster,
     name: &str,
     section: Section,
     mut entries: Entries,
 ) -> Result<(), Error> {
-    if !is_replicated(cluster) {
-        core.mirrors.ledgers.locked().entry(name.to_owned()).or_default().apply(section, &entries);
-        return Ok(());
-    }
-    let ledger = read(core, cluster, name);
+    let ledger = cluster.machine().ledger(name);
     entries.retain(|(key, value)| ledger.get(section, key) != value.as_deref());
     while !entries.is_empty() {
         let mut bytes = 0;

@@ -157,11 +157,11 @@ impl Link {
     }
 
     pub(super) fn ledger(&self) -> Ledger {
-        ledger::read(&self.core, &self.cluster, &self.name)
+        self.cluster.machine().ledger(&self.name)
     }
 
     pub(super) async fn record(&self, section: Section, entries: Entries) -> Result<(), Error> {
-        ledger::record(&self.core, &self.cluster, &self.name, section, entries).await
+        ledger::record(&self.cluster, &self.name, section, entries).await
     }
 
     pub(super) async fn change(&self, change: MirrorChange) -> Result<(), Error> {

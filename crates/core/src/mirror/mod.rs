@@ -68,8 +68,6 @@ pub(crate) struct MirrorRuntime {
     observations: Mutex<BTreeMap<RaftGroupId, Observation>>,
     /// On the controller: the state of each running mirror's job.
     jobs: Mutex<BTreeMap<String, Arc<Job>>>,
-    /// On the controller: the ledgers, until the feature level lets the metadata have them.
-    ledgers: Mutex<BTreeMap<String, Ledger>>,
     /// Has one permit for each byte of the sources' responses that may be in memory.
     memory: Arc<Semaphore>,
     throttle: Option<Throttle>,
@@ -82,7 +80,6 @@ impl MirrorRuntime {
             sources: Mutex::default(),
             observations: Mutex::default(),
             jobs: Mutex::default(),
-            ledgers: Mutex::default(),
             memory: Arc::new(Semaphore::new(limits::MIRROR_BYTES_MAX)),
             throttle: Throttle::new(config.rate_max.0),
             fetched_bytes: Counter::default(),

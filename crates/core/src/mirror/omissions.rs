@@ -157,7 +157,8 @@ pub(super) fn require_consent(omissions: &[Omission], topics: &[String]) -> Resu
         }));
     let Some(first) = open.first() else { return Ok(()) };
     let items = std::collections::BTreeSet::from_iter(
-        open.iter().map(|omission| format!(" --accept {}", tidelog_types::shell_word(&omission.item))),
+        open.iter()
+            .map(|omission| format!(" --accept {}", tidelog_types::shell_word(&omission.item))),
     );
     let message = format!(
         "{}. To continue without what is left out, pass{}",
@@ -191,9 +192,9 @@ pub(super) async fn accept(
     name: &str,
     items: &[String],
 ) -> Result<(), Error> {
-    let known = ledger::read(core, cluster, name).section(Section::Accepted).count();
+    let known = cluster.machine().ledger(name).section(Section::Accepted).count();
     at_most(known + items.len(), ACCEPTED_MAX, "accepted items")?;
-    ledger::record(core, cluster, name, Section::Accepted, ledger::added(items.to_vec())).await
+    ledger::record(cluster, name, Section::Accepted, ledger::added(items.to_vec())).await
 }
 
 #[cfg(test)]

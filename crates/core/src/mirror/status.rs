@@ -53,7 +53,7 @@ pub(crate) fn local(core: &Core, cluster: &Cluster, name: &str, topics: &[TopicI
     let job = core.mirrors.jobs.locked().get(name).cloned();
     let is_controller = cluster.controller() == Some(cluster.me);
     let omissions =
-        if is_controller { Omission::all(&ledger::read(core, cluster, name)) } else { Vec::new() };
+        if is_controller { Omission::all(&cluster.machine().ledger(name)) } else { Vec::new() };
     let notes = omissions.iter().filter(|omission| job.is_none() || !omission.is_problem());
     v1::Mirror {
         topics: topics.iter().map(topic).collect(),

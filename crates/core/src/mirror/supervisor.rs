@@ -37,7 +37,6 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
         core.mirrors.sources.locked().retain(|name, _| running.contains(&name));
         core.mirrors.jobs.locked().retain(|name, _| controlled.contains(&name));
         core.mirrors.observations.locked().retain(|group, _| is_mirror(&cluster, *group));
-        core.mirrors.ledgers.locked().retain(|name, _| tables.all().contains_key(name));
         cluster.cleanable.locked().retain(|group, _| tables.copying(group.topic).is_some());
         let is_closed = if tables.is_empty() {
             metadata.changed().await.is_err()

@@ -1,16 +1,16 @@
 //! `FinalizeUpgrade`: raises the cluster's feature level.
 
 use tidelog_proto::v1::{Error, Feature, FinalizeUpgradeRequest, FinalizeUpgradeResponse};
-use tidelog_state::metadata::{Command, Machine, Outcome};
-use tidelog_types::{FEATURES, FeatureLevel};
+use tidelog_state::metadata::{BrokerSpec, Command, Machine, Outcome, Software};
+use tidelog_types::{BrokerId, ErrorCode, FEATURES, FeatureLevel};
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::Session;
 use crate::auth::{Operation, Resource};
-use crate::cluster::rejected;
-use crate::cluster::unexpected;
-use crate::request::admin_deadline;
+use crate::bootstrap::raise::{self, SERVES_FROM};
+use crate::cluster::{Cluster, rejected, unexpected};
+use crate::request::{admin_deadline, invalid, unknown_broker};
+use crate::{Core, Session};
 
 impl Session {
     pub(crate) async fn handle_finalize_upgrade(
@@ -19,19 +19,17 @@ impl Session {
     ) -> Result<FinalizeUpgradeResponse, Error> {
         self.authorize(Operation::Alter, Resource::Cluster)?;
         let deadline = admin_deadline(request.timeout_ms)?;
-        let cluster = self.core.cluster()?;
+        let cluster = self.core.cluster_even_if_held()?;
         cluster.catch_up(deadline).await?;
         let machine = cluster.machine();
         let previous = machine.feature_level();
-        let level = match request.level {
-            0 => machine.newest_common_level(),
-            level => FeatureLevel(level),
+        let lost = Vec::from_iter(request.without_broker_ids.iter().copied().map(BrokerId));
+        let level = if previous < SERVES_FROM {
+            check_raise(&cluster, request.level, &lost)?;
+            SERVES_FROM
+        } else {
+            check_finalize(&self.core, &machine, request.level, &lost)?
         };
-        let command = Command::FinalizeUpgrade { level };
-        // Validate the command before proposing it. Even a rejected command is stored in the
-        // metadata log, and an older broker that cannot decode it would stop applying that log. For
-        // the same reason, propose nothing if the level is unchanged.
-        machine.dry_run(&command, self.core.now()).map_err(rejected)?;
         let mut warnings = Vec::from_iter(crate::tiering::health::upgrade_warning(&machine, level));
         if previous < FeatureLevel::SAFE_DEFAULTS && level >= FeatureLevel::SAFE_DEFAULTS {
             // The review must leave time for the command.
@@ -39,7 +37,8 @@ impl Session {
             warnings.extend(self.with_earlier_defaults(&machine, deadline - half).await?);
         }
         if level != previous && !request.validate_only {
-            match cluster.propose(&command, deadline).await? {
+            self.register_lost(&cluster, &lost, deadline).await?;
+            match cluster.propose(&Command::FinalizeUpgrade { level }, deadline).await? {
                 Outcome::FeatureLevel { .. } => {}
                 other => return Err(unexpected(&other)),
             }
@@ -63,6 +62,31 @@ impl Session {
         })
     }
 
+    /// Registers this build's feature levels for the `lost` brokers, so that the metadata accepts the
+    /// raise. If one of them starts its old version again, it exits on seeing the cluster's level.
+    async fn register_lost(
+        &self,
+        cluster: &Cluster,
+        lost: &[BrokerId],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let machine = cluster.machine();
+        for broker in machine.brokers().filter(|broker| lost.contains(&broker.id)) {
+            let (version, commit) =
+                broker.software.as_ref().map_or(("", ""), |last| (last.version(), last.commit()));
+            let spec = BrokerSpec {
+                id: broker.id,
+                incarnation: broker.incarnation,
+                rack: broker.rack.clone(),
+                addresses: broker.addresses.clone(),
+                software: Some(Software::new(version, commit, self.core.env.software.levels)),
+            };
+            cluster.propose(&Command::RegisterBroker { broker: spec }, deadline).await?;
+            info!(broker = %broker.id, "the feature level is raised without a broker");
+        }
+        Ok(())
+    }
+
     /// The stored topics, queues and ACLs that the safe defaults would treat differently.
     async fn with_earlier_defaults(
         &self,
@@ -77,4 +101,47 @@ impl Session {
         let acls = acls.filter_map(|acl| Some(format!("ACL {acl}: {}", acl.validate_new().err()?)));
         Ok(topics.chain(queues).chain(acls).collect())
     }
+}
+
+/// Checks that a held cluster can be raised without the `lost` brokers.
+fn check_raise(cluster: &Cluster, wanted: u32, lost: &[BrokerId]) -> Result<(), Error> {
+    let failed = |message: String| Err(Error::new(ErrorCode::FeatureUpdateFailed, message));
+    if wanted != 0 && wanted != SERVES_FROM.0 {
+        return failed(format!("the cluster must first be raised to feature level {SERVES_FROM}"));
+    }
+    let (machine, live) = (cluster.machine(), cluster.node.live());
+    for id in lost {
+        let broker = machine.broker(*id).ok_or_else(|| unknown_broker(&machine, *id))?;
+        if live.contains(&broker.node()) {
+            return failed(format!(
+                "broker {id} is running: stop it, or start it with this version"
+            ));
+        }
+    }
+    let mut awaited = raise::awaited(&machine);
+    awaited.retain(|id| !lost.contains(id));
+    if awaited.is_empty() {
+        return Ok(());
+    }
+    failed(format!("{}; name any that will not return with --without", raise::describe(&awaited)))
+}
+
+/// Returns the level to which a serving cluster can be raised.
+fn check_finalize(
+    core: &Core,
+    machine: &Machine,
+    wanted: u32,
+    lost: &[BrokerId],
+) -> Result<FeatureLevel, Error> {
+    if !lost.is_empty() {
+        return Err(invalid(format!(
+            "the cluster is at feature level {} and serves already, so --without does not apply: \
+             drain and remove a lost broker instead",
+            machine.feature_level()
+        )));
+    }
+    let level = if wanted == 0 { machine.newest_common_level() } else { FeatureLevel(wanted) };
+    // Validate the command before proposing it. Even a rejected command is stored in the metadata log.
+    machine.dry_run(&Command::FinalizeUpgrade { level }, core.now()).map_err(rejected)?;
+    Ok(level)
 }

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use super::replacement::with_replacements;
 use crate::auth::{Operation, Resource};
+use crate::bootstrap::raise;
 use crate::cluster::{Cluster, Phase};
 use crate::queues::health::route_warnings;
 use crate::replicas::availability::Availability;
@@ -69,6 +70,9 @@ impl Session {
             )),
             Phase::Running(cluster) if cluster.machine().cluster().is_none() => {
                 unavailable("the cluster is forming".to_owned())
+            }
+            Phase::Running(cluster) if let Some(reason) = raise::reason(&self.core, &cluster) => {
+                unavailable(format!("broker {broker_id} is waiting for {reason}"))
             }
             Phase::Running(cluster) => {
                 let mut problems = self.find_problems(&cluster).await;

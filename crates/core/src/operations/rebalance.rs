@@ -11,12 +11,11 @@ use tidelog_proto::v1::{
 };
 use tidelog_state::metadata::plan::{plan_rebalance, reverts};
 use tidelog_state::metadata::{Load, Machine, PartitionMove};
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId};
 use tracing::info;
 
 use super::cluster_settings::MODES;
 use crate::auth::{Operation, Resource};
-use crate::cluster::rejected;
 use crate::controller::balancer::{describe_shortfall, start_moves};
 use crate::request::{admin_deadline, task_failed, topic_name};
 use crate::{Session, limits};
@@ -69,7 +68,6 @@ impl Session {
         let cluster = self.core.cluster()?;
         cluster.catch_up(deadline).await?;
         let machine = cluster.machine();
-        machine.require(FeatureLevel::BALANCER, "cancelling a rebalance").map_err(rejected)?;
         let reverted = start_moves(&cluster, reverts(&machine), deadline).await?;
         info!(reverted, "rebalance cancelled");
         Ok(CancelRebalanceResponse { reverted: reverted as u32 })

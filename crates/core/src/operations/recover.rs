@@ -42,7 +42,7 @@ impl Session {
         self.authorize(Operation::Alter, Resource::Cluster)?;
         at_most(request.partitions.len(), limits::ADMIN_PARTITIONS_MAX, "partitions")?;
         let deadline = admin_deadline(request.timeout_ms)?;
-        let cluster = self.core.cluster()?;
+        let cluster = self.core.cluster_even_if_held()?;
         let me = cluster.me.broker;
         if request.broker_id != me.0 {
             let asked = request.broker_id;

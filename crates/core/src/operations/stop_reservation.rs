@@ -71,7 +71,6 @@ impl StopReservation {
             let refusal = if broker == cluster.me.broker {
                 self.admit(cluster, request)
             } else {
-                // An older broker reserves nothing, and responds with the risks of a plain check.
                 let response = cluster.forward(broker, request, RESPONSE_TIMEOUT).await;
                 let failed = |err| {
                     Error::new(

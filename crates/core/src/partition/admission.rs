@@ -14,7 +14,7 @@ use tidelog_state::partition::{FirstSequence, RESTORE_REVISION};
 use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Invalid, Rules};
 use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::transaction::ProducerIdentity;
-use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, canary, queue};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term, Timestamp, canary, queue};
 use tokio::time::{Instant, timeout_at};
 
 use super::serving::serving_or_restoring;
@@ -128,7 +128,6 @@ impl Reserved {
         let codec = info.map_or(Codec::None, |info| info.codec);
         let producer =
             info.map(|info| ProducerIdentity::new(info.producer_id, info.producer_epoch));
-        require_feature_level(&cluster, codec)?;
         // Reserve for another codec now. A batch that failed later would let the next one overtake it.
         let bytes = rules.stored_bytes_max(codec, batch.len());
         let reserve = |pool: &Pool, limit| {
@@ -333,15 +332,4 @@ fn allow_dead_letters(rules: &mut Rules) {
     rules.may_be_vouched = true;
     rules.batch_bytes_max = (rules.batch_bytes_max + added).min(limits::BATCH_BYTES_MAX);
     rules.record_bytes_max = rules.record_bytes_max.saturating_add(added);
-}
-
-/// Rejects gzip and snappy batches until the cluster's feature level allows them. Older brokers
-/// replicate such batches but cannot decompress them, so they could neither compact them nor serve
-/// their records to `FetchRecords` or `Subscribe`.
-fn require_feature_level(cluster: &Cluster, codec: Codec) -> Result<(), Error> {
-    if !matches!(codec, Codec::Gzip | Codec::Snappy) {
-        return Ok(());
-    }
-    let required = cluster.machine().require(FeatureLevel::CODECS, codec.name());
-    required.map_err(|rejection| Error::new(ErrorCode::UnsupportedCompression, rejection.message))
 }

@@ -87,9 +87,9 @@ impl QueuedBatch {
                 partition.enqueue_at(base_offset, batch.into_bytes(), info, memory)
             }
             (_, None) => {
-let info = batch.info();
-partition.enqueue(batch.into_bytes(), info, first_sequence, memory)
-}
+                let info = batch.info();
+                partition.enqueue(batch.into_bytes(), info, first_sequence, memory)
+            }
         };
         let pending = pending.map_err(|err| propose_error(core, &cluster, replica.group, &err))?;
         let queued_at = Instant::now();

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tidelog_proto::v1::Record;
 use tidelog_types::batch::{self, Builder, Codec, NewRecord};
 use tidelog_types::queue::VERIFIED_USER;
-use tidelog_types::{ErrorCode, FeatureLevel, ProducerEpoch, ProducerId, Timestamp, TopicId};
+use tidelog_types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp, TopicId};
 
 use super::headers::ROUTING_KEY;
 use super::invalid_batch;
@@ -73,8 +73,7 @@ pub(crate) async fn encode_for_queue(
     let encoded =
         encoded.map_err(|err| Error::new(ErrorCode::UnknownServerError, err.to_string()))?;
     let mut headers = records.iter().flat_map(|record| &record.headers);
-    let vouches = machine.feature_level() >= FeatureLevel::PROTECTION
-        && (is_large
-            || headers.any(|header| header.name == VERIFIED_USER || header.name == ROUTING_KEY));
+    let vouches = is_large
+        || headers.any(|header| header.name == VERIFIED_USER || header.name == ROUTING_KEY);
     if vouches { encoded.and_then(batch::vouch) } else { encoded }.map_err(invalid_batch)
 }

@@ -2,7 +2,7 @@
 
 use tidelog_raft::Partition;
 use tidelog_state::metadata::Machine;
-use tidelog_types::{BrokerId, FeatureLevel, NodeId, Offset, RaftGroupId};
+use tidelog_types::{BrokerId, NodeId, Offset, RaftGroupId};
 
 use crate::cluster::Cluster;
 use crate::endpoint::ListenerId;
@@ -42,8 +42,7 @@ pub(crate) fn read_replica(
 /// Whether `node` is in `rack`, and has a replica that is not about to move away.
 fn stays_in_rack(machine: &Machine, group: RaftGroupId, node: NodeId, rack: &str) -> bool {
     let broker = machine.broker(node.broker).filter(|broker| !broker.is_draining);
-    machine.feature_level() >= FeatureLevel::ZONES
-        && broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
+    broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
         && machine
             .partition(group)
             .is_some_and(|partition| partition.replicas.contains(&node.broker))

@@ -29,7 +29,7 @@ impl ControllerService for Controller {
         request: Request<CommandRequest>,
     ) -> Result<Response<CommandResponse>, Status> {
         let caller = admission::caller(request.extensions());
-        let (cluster, request) = (self.0.cluster()?, request.into_inner());
+        let (cluster, request) = (self.0.cluster_even_if_held()?, request.into_inner());
         if !request.command.is_empty() {
             let command =
                 Command::decode(&request.command).map_err(|err| invalid(err.to_string()))?;

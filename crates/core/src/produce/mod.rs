@@ -100,8 +100,6 @@ impl Appender {
         self.session.wait_for_quota(QuotaKey::ProduceRate, deadline).await
     }
 
-
-
     /// Like [`Appender::append`], but retries until `deadline` while a memory or queue limit
     /// rejects the batch. Once the batch is queued or has failed, returns a future for its
     /// acknowledgement. The error names any invalid records. A producer that the partition does not

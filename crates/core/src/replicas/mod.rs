@@ -4,7 +4,6 @@
 //! Requests find a replica in `cluster::hosted`.
 
 pub(crate) mod availability;
-pub(crate) mod features;
 pub(crate) mod leaders;
 pub(crate) mod quorums;
 pub(crate) mod reassignment;

@@ -101,10 +101,6 @@ async fn check_remote(
     let reply = cluster.forward(other, request, RESPONSE_TIMEOUT).await;
     let reply =
         reply.inspect_err(|err| warn!(%other, %err, "cannot ask another broker whether its Raft groups would keep their majority")).ok()?;
-    // An older broker ignores the rack.
-    if reply.rack != request.rack {
-        return None;
-    }
     let group = |bytes: &bytes::Bytes| Some(RaftGroupId::from_bytes(bytes[..].try_into().ok()?));
     let machine = cluster.machine();
     let risk = |risk: StopRisk| {

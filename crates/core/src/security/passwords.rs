@@ -94,7 +94,8 @@ impl Authenticator {
         let admin_hash =
             self.core.config.security.admin_token_sha256.first().map(ToString::to_string);
         let tables = self.core.security_tables()?;
-        let seed = format!("{}{}", self.core.cluster()?.id, admin_hash.unwrap_or_default());
+        let seed =
+            format!("{}{}", self.core.cluster_even_if_held()?.id, admin_hash.unwrap_or_default());
         let real = tables.users().filter_map(|(_, user)| user.verifier(mechanisms[0]));
         let real: Vec<&ScramVerifier> = real.map(|verifier| &**verifier).collect();
         let decoy = scram::decoy(mechanisms[0], &seed, user, &real);

@@ -13,8 +13,8 @@ use futures_util::future::BoxFuture;
 use tidelog_remote::Folder;
 use tidelog_state::archive::ObjectId;
 use tidelog_state::metadata::{Claims, Custody, TieringChange};
+use tidelog_types::Term;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{FeatureLevel, Term};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::{error, info};
@@ -128,7 +128,7 @@ impl Context {
             if let Some((_, result)) = known() {
                 return result;
             }
-            if self.inspect().await?.0 != Custody::Unclaimed || !self.uses_claims() {
+            if self.inspect().await?.0 != Custody::Unclaimed {
                 return Ok(());
             }
             self.guard().last.locked().take();
@@ -171,12 +171,8 @@ impl Context {
         self.inspect().await.map(drop)
     }
 
-    pub(super) fn uses_claims(&self) -> bool {
-        self.cluster.machine().feature_level() >= FeatureLevel::BACKUPS
-    }
-
     fn lacks_claim(&self) -> bool {
-        self.uses_claims() && self.claims().last().is_none()
+        self.claims().last().is_none()
     }
 
     /// Like [`Context::custody`], but fails unless the store can be used, and remembers the result.

@@ -46,7 +46,7 @@ async fn step(
 ) -> Result<Option<Series<RecoveryPoints>>, StoreError> {
     let leadership = *cx.cluster.metadata.leadership().borrow();
     let metadata = cx.core.tiering.metadata_number.load(Ordering::Relaxed);
-    if !can_serve(&leadership) || metadata == 0 || !cx.uses_claims() {
+    if !can_serve(&leadership) || metadata == 0 {
         return Ok(None);
     }
     cx.confirm_store(Intent::Upload).await?;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::custody::Intent;
 use super::{StoreError, call_failed, failed};
 use crate::cluster::Cluster;
-use crate::{Core, Config};
+use crate::{Config, Core};
 
 /// How many small requests one task sends at once.
 const CONCURRENCY: usize = 16;

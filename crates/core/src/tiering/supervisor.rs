@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_state::metadata::Machine;
+use tidelog_types::RaftGroupId;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{FeatureLevel, RaftGroupId};
 
 use super::store::Context;
 use super::worker::Worker;
@@ -25,7 +25,7 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
         return deleted::forget_without_store(&core, &cluster).await;
     };
     // A broker that replays old metadata must not act on it.
-    while !cluster.has_caught_up() || cluster.machine().feature_level() < FeatureLevel::TIERING {
+    while !cluster.has_caught_up() {
         cluster.node.ticker().tick(INTERVAL).await;
     }
     let tasks = [

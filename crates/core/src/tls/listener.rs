@@ -6,7 +6,10 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use tidelog_raft::BoxedIo;
-use tidelog_tls::{ALPN_GRPC, BrokerTls, Certificate, Chain, ClientCheck, HANDSHAKE_BYTE, KeyFiles, ServerTls, format_time};
+use tidelog_tls::{
+    ALPN_GRPC, BrokerTls, Certificate, Chain, ClientCheck, HANDSHAKE_BYTE, KeyFiles, ServerTls,
+    format_time,
+};
 use tidelog_types::sync::MutexExt;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
@@ -14,7 +17,7 @@ use tracing::{debug, error, info, warn};
 
 use super::PeerCertificate;
 use super::warnings::Warnings;
-use crate::config::{ClientAuth, ListenerTls, Config, TlsMode};
+use crate::config::{ClientAuth, Config, ListenerTls, TlsMode};
 use crate::counters::{Counter, Gauge};
 use crate::{Endpoint, GaugeGuard, ListenerId, StartError, limits};
 

@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
     ListTransactionsResponse, TopicPartition, TransactionListing, TransactionState,
 };
 use tidelog_state::transaction::{Participant, Phase, Table, Transaction};
-use tidelog_types::{ErrorCode, FeatureLevel, TransactionalId};
+use tidelog_types::{ErrorCode, TransactionalId};
 use tokio::time::timeout;
 
 use super::coordinator::LocalTransaction;
@@ -115,11 +115,7 @@ pub(crate) async fn list(
 
 /// Whether the cluster can have a transactional id at all.
 async fn may_have_transactions(cluster: &Cluster) -> Result<bool, Error> {
-    let may_have = || {
-        let machine = cluster.machine();
-        machine.feature_level() >= FeatureLevel::TRANSACTIONS
-            && coordinator_ids(&machine).next().is_some()
-    };
+    let may_have = || coordinator_ids(&cluster.machine()).next().is_some();
     if !may_have() {
         cluster.refresh().await?;
     }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_types::{FeatureLevel, TransactionalId};
+use tidelog_types::TransactionalId;
 use tokio::time::Instant;
 
 use super::coordinator::LocalTransaction;
+use crate::cluster::Cluster;
 use crate::cluster::forward::Rpc;
-use crate::cluster::{Cluster, rejected};
 use crate::coordinator::create_coordinators;
 use crate::coordinator::{TO_COORDINATOR, after_retries};
 use crate::{Core, Error, Session};
@@ -43,13 +43,9 @@ pub(crate) async fn route_held<R: Rpc, F: Future<Output = Result<R::Response, Er
     response.await.map_err(explain)
 }
 
-/// Checks that the cluster allows transactions, and creates the coordinators on first use.
+/// Creates the coordinators on first use.
 pub(crate) async fn prepare(core: &Core, deadline: Instant) -> Result<Arc<Cluster>, Error> {
     let cluster = core.cluster()?;
-    if cluster.machine().feature_level() < FeatureLevel::TRANSACTIONS {
-        cluster.catch_up(deadline).await?;
-        cluster.machine().require(FeatureLevel::TRANSACTIONS, "a transaction").map_err(rejected)?;
-    }
     create_coordinators(core, &cluster, deadline).await?;
     Ok(cluster)
 }

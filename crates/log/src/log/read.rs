@@ -56,7 +56,6 @@ impl Log {
         self.retry_gone(|| self.try_read(from, until, bytes_max, read_ahead))
     }
 
-
     /// Returns batches that share their bytes with the cache, and never blocks. Returns `None` if
     /// `from` is not cached or there is nothing to read.
     #[must_use]

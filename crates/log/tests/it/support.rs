@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tidelog_log::disk::Disk;
 use tidelog_log::dump;
 use tidelog_log::flusher::{Flusher, InlineFlusher, StepFlusher};
@@ -171,11 +171,11 @@ pub(crate) fn at(term: u64, index: u64) -> LogPosition {
 }
 
 pub(crate) fn noop(term: u64, index: u64) -> NewEntry {
-    entry(term, index, Kind::Blank, 0, smallvec![])
+    entry(term, index, Kind::Blank, 0, SmallVec::new())
 }
 
 pub(crate) fn command(term: u64, index: u64, body: &'static [u8]) -> NewEntry {
-    entry(term, index, Kind::Command, 0, smallvec![Bytes::from_static(body)])
+    entry(term, index, Kind::Command, 0, SmallVec::from([Bytes::from_static(body)]))
 }
 
 pub(crate) fn records(term: u64, index: u64, ordinal: u64, batches: &[Bytes]) -> NewEntry {

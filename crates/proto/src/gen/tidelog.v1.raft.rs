@@ -1643,24 +1643,19 @@ pub mod raft_service_server {
             tonic::Response<super::IntroduceResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Server streaming response type for the Exchange method.
-        type ExchangeStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExchangeResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
         /// Exchange multiplexes the messages of many Raft groups over one stream. The caller opens one
         /// stream for appends and another for control messages, so that a vote never queues behind
         /// records.
         async fn exchange(
             &self,
             request: tonic::Request<tonic::Streaming<super::ExchangeRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ExchangeStream>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<BoxStream<super::ExchangeResponse>>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// InstallSnapshot sends a checkpoint to a follower that is behind the leader's log start.
         async fn install_snapshot(
@@ -1670,22 +1665,17 @@ pub mod raft_service_server {
             tonic::Response<super::InstallSnapshotResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Server streaming response type for the ReadLog method.
-        type ReadLogStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ReadLogResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
         /// ReadLog sends log entries to a replica that needs them to repair corruption.
         async fn read_log(
             &self,
             request: tonic::Request<super::ReadLogRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ReadLogStream>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<BoxStream<super::ReadLogResponse>>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Survey prepares an unsafe recovery after a permanent loss of quorum. It reports the log
         /// positions of a broker's replicas, and can fence the lost brokers.
@@ -1693,8 +1683,7 @@ pub mod raft_service_server {
             &self,
             request: tonic::Request<super::SurveyRequest>,
         ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// RaftService carries the traffic of all Raft groups from one broker to another.
@@ -1827,7 +1816,7 @@ pub mod raft_service_server {
                     > tonic::server::StreamingService<super::ExchangeRequest>
                     for ExchangeSvc<T> {
                         type Response = super::ExchangeResponse;
-                        type ResponseStream = T::ExchangeStream;
+                        type ResponseStream = BoxStream<super::ExchangeResponse>;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
                             tonic::Status,
@@ -1923,7 +1912,7 @@ pub mod raft_service_server {
                     > tonic::server::ServerStreamingService<super::ReadLogRequest>
                     for ReadLogSvc<T> {
                         type Response = super::ReadLogResponse;
-                        type ResponseStream = T::ReadLogStream;
+                        type ResponseStream = BoxStream<super::ReadLogResponse>;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
                             tonic::Status,
@@ -2175,9 +2164,11 @@ pub mod controller_service_server {
         async fn command(
             &self,
             request: tonic::Request<super::CommandRequest>,
-        ) -> std::result::Result<tonic::Response<super::CommandResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<super::CommandResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// ControllerService sends commands to the controller, the leader of the metadata Raft group.
@@ -2475,8 +2466,7 @@ pub mod propagation_service_server {
             tonic::Response<super::AwaitMetadataResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// PropagationService confirms that a metadata change has reached a broker.
@@ -2796,8 +2786,7 @@ pub mod transaction_peer_service_server {
             &self,
             request: tonic::Request<super::EnlistRequest>,
         ) -> std::result::Result<tonic::Response<super::EnlistResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// WriteMarkers ends a transaction in participants that the receiver leads.
         async fn write_markers(
@@ -2807,8 +2796,7 @@ pub mod transaction_peer_service_server {
             tonic::Response<super::WriteMarkersResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// TransactionPeerService connects a transaction's coordinator with its participants.
@@ -3154,8 +3142,7 @@ pub mod queue_peer_service_server {
             tonic::Response<super::DispatchResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// QueuePeerService lets the broker that has a queue's client reach the leader of a partition.
@@ -3478,8 +3465,7 @@ pub mod health_peer_service_server {
             tonic::Response<super::ReportAvailabilityResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// EndWaits carries out, on this broker, a StopWaiting call that another broker has authorized.
         async fn end_waits(
@@ -3489,8 +3475,7 @@ pub mod health_peer_service_server {
             tonic::Response<super::EndWaitsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// HealthPeerService lets the broker that answers a health check ask the other brokers.
@@ -3837,8 +3822,7 @@ pub mod activity_peer_service_server {
             tonic::Response<super::ReportActivityResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// ActivityPeerService lets a broker with a console sample the other brokers.
@@ -4174,8 +4158,7 @@ pub mod replacement_peer_service_server {
             tonic::Response<super::RequestReplacementResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ApproveReplacement carries out a ReplaceBroker call that another broker has authorized.
         async fn approve_replacement(
@@ -4185,8 +4168,7 @@ pub mod replacement_peer_service_server {
             tonic::Response<super::ApproveReplacementResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// ReplacementPeerService replaces a broker that has lost its disk.
@@ -4561,8 +4543,7 @@ pub mod mirror_peer_service_server {
             tonic::Response<super::ReportMirrorResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CopyOffsets stores a source's offsets at the leader of a group's coordinator.
         async fn copy_offsets(
@@ -4572,8 +4553,7 @@ pub mod mirror_peer_service_server {
             tonic::Response<super::CopyOffsetsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// MirrorPeerService has the calls between brokers for mirrors and write modes.
@@ -5018,8 +4998,7 @@ pub mod remote_peer_service_server {
             tonic::Response<super::ReportRemoteResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// RestoreOffsets stores a backup's offsets in a coordinator that the receiving broker leads.
         async fn restore_offsets(
@@ -5029,8 +5008,7 @@ pub mod remote_peer_service_server {
             tonic::Response<super::RestoreOffsetsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// VerifyObject verifies the checksums of a data object, so that a follower need not download it.
         async fn verify_object(
@@ -5040,8 +5018,7 @@ pub mod remote_peer_service_server {
             tonic::Response<super::VerifyObjectResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ReportDamage tells a partition's leader about the damaged objects that a follower has found.
         async fn report_damage(
@@ -5051,8 +5028,7 @@ pub mod remote_peer_service_server {
             tonic::Response<super::ReportDamageResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// RecoverBlock reads records from the receiving broker's disk, to replace a damaged object.
         async fn recover_block(
@@ -5062,8 +5038,7 @@ pub mod remote_peer_service_server {
             tonic::Response<super::RecoverBlockResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// RemotePeerService has the calls between brokers for tiered storage.
@@ -5546,8 +5521,7 @@ pub mod key_peer_service_server {
             tonic::Response<super::SurveyKeysResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// KeyPeerService checks where keys are stored.

@@ -1235,7 +1235,7 @@ pub struct StopWaitingResponse {
     pub raft_groups: u32,
 }
 /// FinalizeUpgradeRequest names a feature level.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinalizeUpgradeRequest {
     /// The target level. 0 means the highest level that all brokers support.
     #[prost(uint32, tag = "1")]
@@ -1246,6 +1246,10 @@ pub struct FinalizeUpgradeRequest {
     /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "3")]
     pub timeout_ms: u32,
+    /// Stopped brokers that the raise to level 26 must not wait for. A cluster
+    /// below that level does not serve. At any other level, this must be empty.
+    #[prost(uint32, repeated, tag = "4")]
+    pub without_broker_ids: ::prost::alloc::vec::Vec<u32>,
 }
 /// FinalizeUpgradeResponse reports the old and new feature level.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1380,7 +1384,6 @@ pub struct StopRisk {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeConfigurationRequest {}
 /// DescribeConfigurationResponse is the configuration of one broker.
-#[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeConfigurationResponse {
     /// Id of the responding broker.
@@ -2320,8 +2323,7 @@ pub mod admin_service_server {
             tonic::Response<super::CreateTopicsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CreatePartitions adds partitions to topics. Afterwards, a key may map to a different partition
         /// than before. The partition count can never be reduced.
@@ -2332,8 +2334,7 @@ pub mod admin_service_server {
             tonic::Response<super::CreatePartitionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteTopics deletes topics and all their records. The names can be reused immediately, and the
         /// brokers delete the data in the background.
@@ -2344,8 +2345,7 @@ pub mod admin_service_server {
             tonic::Response<super::DeleteTopicsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// AlterConfigs changes topic configs. Configs that the request doesn't name keep their values.
         async fn alter_configs(
@@ -2355,8 +2355,7 @@ pub mod admin_service_server {
             tonic::Response<super::AlterConfigsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// TransferLeader transfers the leadership of partitions. Send it to each partition's leader:
         /// other brokers return NOT_LEADER_OR_FOLLOWER with a leader hint.
@@ -2367,8 +2366,7 @@ pub mod admin_service_server {
             tonic::Response<super::TransferLeaderResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ClusterHealth reports the health of the cluster from this broker's point of view.
         async fn cluster_health(
@@ -2378,8 +2376,7 @@ pub mod admin_service_server {
             tonic::Response<super::ClusterHealthResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribePartitionRaft returns the Raft state of partitions. The leader reports the progress of
         /// every replica, while a follower reports only its own state.
@@ -2390,8 +2387,7 @@ pub mod admin_service_server {
             tonic::Response<super::DescribePartitionRaftResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ScrubPartition verifies all data in this broker's replica of a partition, and repairs any
         /// corruption. It returns only after it has read the whole replica, which can take a long time.
@@ -2402,8 +2398,7 @@ pub mod admin_service_server {
             tonic::Response<super::ScrubPartitionResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// UnsafeRecover makes this broker the only voter of Raft groups that have permanently lost their
         /// quorum. Records that only the lost brokers held are lost, even if they were acknowledged. The
@@ -2415,8 +2410,7 @@ pub mod admin_service_server {
             tonic::Response<super::UnsafeRecoverResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// TrimPartitions deletes the oldest records of partitions by advancing the log start offset, like
         /// Kafka's DeleteRecords. Send it to each partition's leader: other brokers return
@@ -2428,8 +2422,7 @@ pub mod admin_service_server {
             tonic::Response<super::TrimPartitionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// MovePartitions reassigns partitions to brokers. Either all items are accepted or none is. The
         /// partition leaders move the replicas in the background, and remove an old replica only after the
@@ -2442,8 +2435,7 @@ pub mod admin_service_server {
             tonic::Response<super::MovePartitionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// RebalancePartitions spreads replicas over the live brokers that are not draining. It evens out
         /// the replica counts (as far as racks allow), then the bytes, then the preferred leaders. It
@@ -2455,8 +2447,7 @@ pub mod admin_service_server {
             tonic::Response<super::RebalancePartitionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DrainBroker moves all replicas off a broker, leaders first, and stops new replicas from being
         /// placed on it. The drain continues until it is cancelled. DescribeCluster shows the progress.
@@ -2467,8 +2458,7 @@ pub mod admin_service_server {
             tonic::Response<super::DrainBrokerResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// RemoveBroker permanently removes a drained broker from the cluster. A broker that reuses the id
         /// later counts as a new broker and must start with an empty data directory.
@@ -2479,8 +2469,7 @@ pub mod admin_service_server {
             tonic::Response<super::RemoveBrokerResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// FinalizeUpgrade raises the cluster's feature level. This cannot be undone: afterwards no broker
         /// can be downgraded to a version that doesn't support the level. Fails with FEATURE_UPDATE_FAILED
@@ -2492,8 +2481,7 @@ pub mod admin_service_server {
             tonic::Response<super::FinalizeUpgradeResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeReplicas lists the replicas on this broker, with their sizes.
         async fn describe_replicas(
@@ -2503,17 +2491,18 @@ pub mod admin_service_server {
             tonic::Response<super::DescribeReplicasResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CanStop checks whether a broker can be stopped safely, meaning that every partition keeps a
         /// quorum of in-sync replicas without it. It waits up to 2 s for replicas that are nearly in sync.
         async fn can_stop(
             &self,
             request: tonic::Request<super::CanStopRequest>,
-        ) -> std::result::Result<tonic::Response<super::CanStopResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<super::CanStopResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeConfiguration returns this broker's effective configuration.
         async fn describe_configuration(
@@ -2523,8 +2512,7 @@ pub mod admin_service_server {
             tonic::Response<super::DescribeConfigurationResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// SetLogLevel changes this broker's log filter until the broker restarts.
         async fn set_log_level(
@@ -2534,8 +2522,7 @@ pub mod admin_service_server {
             tonic::Response<super::SetLogLevelResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeClusterSettings returns the settings that apply to all brokers.
         async fn describe_cluster_settings(
@@ -2545,8 +2532,7 @@ pub mod admin_service_server {
             tonic::Response<super::DescribeClusterSettingsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// AlterClusterSettings changes those settings atomically, without a restart.
         async fn alter_cluster_settings(
@@ -2556,8 +2542,7 @@ pub mod admin_service_server {
             tonic::Response<super::AlterClusterSettingsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeBalancer returns the moves in progress, and the goals that the controller cannot meet.
         async fn describe_balancer(
@@ -2567,8 +2552,7 @@ pub mod admin_service_server {
             tonic::Response<super::DescribeBalancerResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CancelRebalance reverts the moves that only relieve disks, spread racks or even out the load. The
         /// balancer may start them again, unless it is paused.
@@ -2579,8 +2563,7 @@ pub mod admin_service_server {
             tonic::Response<super::CancelRebalanceResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// AdminService manages topics, partitions and brokers. The controller handles topic changes.
@@ -3920,8 +3903,7 @@ pub mod broker_admin_service_server {
             tonic::Response<super::ReplaceBrokerResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// StopWaiting ends all waits for one of ClusterHealth's `awaited_brokers`. Acked records that only
         /// that broker has are lost. It needs no metadata quorum, and does nothing if no Raft group waits
@@ -3933,8 +3915,7 @@ pub mod broker_admin_service_server {
             tonic::Response<super::StopWaitingResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// BrokerAdminService deals with brokers that have lost their disk or do not return.
@@ -4350,8 +4331,7 @@ pub mod topic_admin_service_server {
             tonic::Response<super::SetReplicationFactorResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeTopicDefaults returns the value of every topic config for topics that don't set it. The
         /// response can lag a moment behind a change made through another broker.
@@ -4362,8 +4342,7 @@ pub mod topic_admin_service_server {
             tonic::Response<super::DescribeTopicDefaultsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// AlterTopicDefaults changes those values atomically, for existing and future topics. Errors:
         /// INVALID_CONFIG; UNSUPPORTED if a config needs a higher feature level.
@@ -4374,8 +4353,7 @@ pub mod topic_admin_service_server {
             tonic::Response<super::AlterTopicDefaultsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// TopicAdminService changes the replication factor of topics, and the configs that topics inherit.
@@ -4867,8 +4845,7 @@ pub mod cause_service_server {
             tonic::Response<super::TraceEventResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// CauseService searches the topics that the caller may read. It needs no index.
@@ -5294,8 +5271,7 @@ pub mod connection_service_server {
             tonic::Response<super::ListConnectionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CloseConnection closes a socket, as a network failure would. The client may connect again. It fails
         /// with RESOURCE_NOT_FOUND if the connection has ended.
@@ -5306,8 +5282,7 @@ pub mod connection_service_server {
             tonic::Response<super::CloseConnectionResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// ConnectionService lists and closes the connections of all brokers. Any broker accepts its calls.
@@ -5762,7 +5737,6 @@ pub struct ListOffsetsResponse {
     pub results: ::prost::alloc::vec::Vec<ListOffsetsResult>,
 }
 /// ListOffsetsResult is the result for one item.
-#[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListOffsetsResult {
     /// The outcome.
@@ -5772,7 +5746,6 @@ pub struct ListOffsetsResult {
 /// Nested message and enum types in `ListOffsetsResult`.
 pub mod list_offsets_result {
     /// The outcome.
-    #[derive(Eq, Hash)]
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Result {
         /// The offset.
@@ -5784,7 +5757,6 @@ pub mod list_offsets_result {
     }
 }
 /// ListedOffset is an offset that was looked up.
-#[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListedOffset {
     /// The offset.
@@ -6125,7 +6097,7 @@ pub mod log_service_client {
         /// INVALID_TIMESTAMP             the batch is marked with log append time
         /// MESSAGE_TOO_LARGE             above the topic's max.message.bytes, or decompresses to more than
         /// 64 MiB (16 MiB for a compacted topic)
-        /// UNSUPPORTED_COMPRESSION_TYPE  an unknown codec, or gzip or snappy below feature level 6
+        /// UNSUPPORTED_COMPRESSION_TYPE  an unknown codec
         /// STORAGE_FULL                  the leader's disk is nearly full; retry after retry_after_ms
         /// REQUEST_TIMED_OUT             no quorum in time, or leadership moved; see Error.maybe_written
         pub async fn produce(
@@ -6324,12 +6296,6 @@ pub mod log_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with LogServiceServer.
     #[async_trait]
     pub trait LogService: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the Produce method.
-        type ProduceStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ProduceResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
         /// Produce appends batches, and allows many to be in flight. Success means that a quorum has the
         /// batch on disk (or in memory, if the topic has durability=replicated).
         ///
@@ -6352,22 +6318,18 @@ pub mod log_service_server {
         /// INVALID_TIMESTAMP             the batch is marked with log append time
         /// MESSAGE_TOO_LARGE             above the topic's max.message.bytes, or decompresses to more than
         /// 64 MiB (16 MiB for a compacted topic)
-        /// UNSUPPORTED_COMPRESSION_TYPE  an unknown codec, or gzip or snappy below feature level 6
+        /// UNSUPPORTED_COMPRESSION_TYPE  an unknown codec
         /// STORAGE_FULL                  the leader's disk is nearly full; retry after retry_after_ms
         /// REQUEST_TIMED_OUT             no quorum in time, or leadership moved; see Error.maybe_written
         async fn produce(
             &self,
             request: tonic::Request<tonic::Streaming<super::ProduceRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ProduceStream>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<BoxStream<super::ProduceResponse>>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Server streaming response type for the Fetch method.
-        type FetchStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::FetchResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
         /// Fetch streams the batches of one partition from a start position, as far as the client's credit
         /// allows.
         ///
@@ -6385,9 +6347,11 @@ pub mod log_service_server {
         async fn fetch(
             &self,
             request: tonic::Request<tonic::Streaming<super::FetchRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::FetchStream>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<BoxStream<super::FetchResponse>>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListOffsets looks up offsets in many partitions at once. An item can fail with the errors of
         /// Fetch.
@@ -6398,8 +6362,7 @@ pub mod log_service_server {
             tonic::Response<super::ListOffsetsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// InitProducer allocates a producer id and epoch for idempotent writes. Any broker accepts it,
         /// and a retry is always safe. Besides the common errors, it can fail with retriable ones while
@@ -6411,8 +6374,7 @@ pub mod log_service_server {
             tonic::Response<super::InitProducerResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ProduceRecords appends structured records. Any broker accepts them, encodes them and forwards
         /// them to the leaders. Check every result: the call succeeds even if records fail with the errors
@@ -6427,8 +6389,7 @@ pub mod log_service_server {
             tonic::Response<super::ProduceRecordsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// FetchRecords reads structured records from one partition. Any broker accepts it and forwards it
         /// to the leader.
@@ -6447,8 +6408,7 @@ pub mod log_service_server {
             tonic::Response<super::FetchRecordsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// LogService writes and reads the records of partitions. Send Produce, Fetch and ListOffsets to the
@@ -6565,7 +6525,7 @@ pub mod log_service_server {
                     > tonic::server::StreamingService<super::ProduceRequest>
                     for ProduceSvc<T> {
                         type Response = super::ProduceResponse;
-                        type ResponseStream = T::ProduceStream;
+                        type ResponseStream = BoxStream<super::ProduceResponse>;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
                             tonic::Status,
@@ -6613,7 +6573,7 @@ pub mod log_service_server {
                     > tonic::server::StreamingService<super::FetchRequest>
                     for FetchSvc<T> {
                         type Response = super::FetchResponse;
-                        type ResponseStream = T::FetchStream;
+                        type ResponseStream = BoxStream<super::FetchResponse>;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
                             tonic::Status,
@@ -7949,8 +7909,7 @@ pub mod group_service_server {
             tonic::Response<super::HeartbeatResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// LeaveGroup ends a membership and frees its partitions at once, so commit first. Leaving twice, or
         /// leaving an unknown group, is not an error.
@@ -7961,8 +7920,7 @@ pub mod group_service_server {
             tonic::Response<super::LeaveGroupResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CommitOffsets stores offsets. A commit never lowers an offset. Each item succeeds or fails on its
         /// own, so check every CommitOffsetsResult even when the call succeeds.
@@ -7973,8 +7931,7 @@ pub mod group_service_server {
             tonic::Response<super::CommitOffsetsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// FetchOffsets reads committed offsets, including every commit that completed before the call. An
         /// unknown group, topic or partition is not an error: it has no committed offset.
@@ -7985,8 +7942,7 @@ pub mod group_service_server {
             tonic::Response<super::FetchOffsetsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListGroups lists all groups of the cluster, by id. It never returns a partial list: it fails with
         /// COORDINATOR_NOT_AVAILABLE while any coordinator has no leader.
@@ -7997,8 +7953,7 @@ pub mod group_service_server {
             tonic::Response<super::ListGroupsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeGroup returns a group's members and offsets.
         ///
@@ -8011,8 +7966,7 @@ pub mod group_service_server {
             tonic::Response<super::DescribeGroupResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// SeekGroup resets committed offsets, forward or back, even while the group has members. Each
         /// partition is granted to its current owner again under a new epoch. That fences commits in
@@ -8028,8 +7982,7 @@ pub mod group_service_server {
             tonic::Response<super::SeekGroupResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteGroup deletes a group and its offsets.
         ///
@@ -8042,8 +7995,7 @@ pub mod group_service_server {
             tonic::Response<super::DeleteGroupResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteOffsets deletes committed offsets. Check every DeleteOffsetsResult.
         ///
@@ -8056,15 +8008,8 @@ pub mod group_service_server {
             tonic::Response<super::DeleteOffsetsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Server streaming response type for the Subscribe method.
-        type SubscribeStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::SubscribeResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
         /// Subscribe makes the broker a member of the group on the client's behalf. The broker sends records,
         /// the client acknowledges them, and the broker heartbeats and commits. Delivery is at least once.
         ///
@@ -8116,9 +8061,11 @@ pub mod group_service_server {
         async fn subscribe(
             &self,
             request: tonic::Request<tonic::Streaming<super::SubscribeRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::SubscribeStream>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<BoxStream<super::SubscribeResponse>>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// GroupService handles the membership, offsets and administration of consumer groups.
@@ -8628,7 +8575,7 @@ pub mod group_service_server {
                     > tonic::server::StreamingService<super::SubscribeRequest>
                     for SubscribeSvc<T> {
                         type Response = super::SubscribeResponse;
-                        type ResponseStream = T::SubscribeStream;
+                        type ResponseStream = BoxStream<super::SubscribeResponse>;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
                             tonic::Status,
@@ -9304,16 +9251,14 @@ pub mod key_service_server {
             tonic::Response<super::KeyAppendResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Get returns the latest record of a key.
         async fn get(
             &self,
             request: tonic::Request<super::KeyGetRequest>,
         ) -> std::result::Result<tonic::Response<super::KeyGetResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// History returns one page of a key's records.
         async fn history(
@@ -9323,30 +9268,27 @@ pub mod key_service_server {
             tonic::Response<super::KeyHistoryResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Scan returns one page of the latest values of the keys with a prefix, sorted by key.
         async fn scan(
             &self,
             request: tonic::Request<super::KeyScanRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeyScanResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<super::KeyScanResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Server streaming response type for the Watch method.
-        type WatchStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::KeyWatchResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
         /// Watch streams the latest values of the keys with a prefix, a marker, and then every change.
         async fn watch(
             &self,
             request: tonic::Request<super::KeyWatchRequest>,
-        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<BoxStream<super::KeyWatchResponse>>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// WaitForGroup returns once a consumer group has committed the writes of a token. It fails with
         /// REQUEST_TIMED_OUT otherwise. Use it before you read a view that the group keeps elsewhere.
@@ -9357,8 +9299,7 @@ pub mod key_service_server {
             tonic::Response<super::WaitForGroupResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// KeyService appends and reads by key. Any broker accepts its calls, and hides a failover for up to
@@ -9630,7 +9571,7 @@ pub mod key_service_server {
                     > tonic::server::ServerStreamingService<super::KeyWatchRequest>
                     for WatchSvc<T> {
                         type Response = super::KeyWatchResponse;
-                        type ResponseStream = T::WatchStream;
+                        type ResponseStream = BoxStream<super::KeyWatchResponse>;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
                             tonic::Status,
@@ -10179,8 +10120,7 @@ pub mod metadata_service_server {
             tonic::Response<super::DescribeClusterResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeTopics describes topics with their partitions and leaders.
         async fn describe_topics(
@@ -10190,8 +10130,7 @@ pub mod metadata_service_server {
             tonic::Response<super::DescribeTopicsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListTopics lists the topics, sorted by name.
         async fn list_topics(
@@ -10201,8 +10140,7 @@ pub mod metadata_service_server {
             tonic::Response<super::ListTopicsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// MetadataService describes the cluster.
@@ -10589,7 +10527,6 @@ pub struct DescribeQueueResponse {
     pub partitions: ::prost::alloc::vec::Vec<QueuePartition>,
 }
 /// QueuePartition is the progress of a queue in one partition.
-#[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueuePartition {
     /// Records that wait for a worker. If `ready_min` is lower, this is an upper bound: it counts the
@@ -11449,8 +11386,7 @@ pub mod queue_service_server {
             tonic::Response<super::CreateQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListQueues lists one page of the queues that the caller may describe.
         async fn list_queues(
@@ -11460,8 +11396,7 @@ pub mod queue_service_server {
             tonic::Response<super::ListQueuesResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeQueue returns a queue's settings, and its counts in each partition.
         async fn describe_queue(
@@ -11471,8 +11406,7 @@ pub mod queue_service_server {
             tonic::Response<super::DescribeQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other reader, it is
         /// deleted too, with all its records.
@@ -11483,8 +11417,7 @@ pub mod queue_service_server {
             tonic::Response<super::DeleteQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// PurgeQueue finishes all ready and delayed records. They stay in the topic.
         async fn purge_queue(
@@ -11494,8 +11427,7 @@ pub mod queue_service_server {
             tonic::Response<super::PurgeQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// SeekQueue makes exactly the records from a position on unfinished, and ends all leases.
         async fn seek_queue(
@@ -11505,8 +11437,7 @@ pub mod queue_service_server {
             tonic::Response<super::SeekQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// RedriveQueue moves records from a queue's dead-letter queue back to it. Call it until it moves
         /// none.
@@ -11517,8 +11448,7 @@ pub mod queue_service_server {
             tonic::Response<super::RedriveQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Send writes records to a queue. A retry can write them twice, unless they have the header
         /// tidelog-id and the queue has a deduplication window.
@@ -11526,39 +11456,35 @@ pub mod queue_service_server {
             &self,
             request: tonic::Request<super::SendRequest>,
         ) -> std::result::Result<tonic::Response<super::SendResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Receive leases records. The caller must settle or renew each one before its lease ends.
         async fn receive(
             &self,
             request: tonic::Request<super::ReceiveRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReceiveResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<super::ReceiveResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Settle acks, retries, releases, rejects or renews leased records. A retry is safe.
         async fn settle(
             &self,
             request: tonic::Request<super::SettleRequest>,
         ) -> std::result::Result<tonic::Response<super::SettleResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Server streaming response type for the Work method.
-        type WorkStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::WorkResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
         /// Work streams records to a worker. The broker renews their leases while the stream is open, for up
         /// to 12 hours. When it ends, each record that is not settled counts as failed and is delivered again.
         async fn work(
             &self,
             request: tonic::Request<tonic::Streaming<super::WorkRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+        ) -> std::result::Result<
+            tonic::Response<BoxStream<super::WorkResponse>>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// QueueService manages queues, and sends and receives their records. Any broker accepts its calls, and
@@ -12099,7 +12025,7 @@ pub mod queue_service_server {
                     > tonic::server::StreamingService<super::WorkRequest>
                     for WorkSvc<T> {
                         type Response = super::WorkResponse;
-                        type ResponseStream = T::WorkStream;
+                        type ResponseStream = BoxStream<super::WorkResponse>;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
                             tonic::Status,
@@ -12336,8 +12262,7 @@ pub mod queue_backup_service_server {
             tonic::Response<super::ExportQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ImportQueue creates a queue unless it exists, replaces its progress in one partition, and adds the
         /// exchanges and bindings that lead to it. A retry is safe until a worker has started.
@@ -12348,8 +12273,7 @@ pub mod queue_backup_service_server {
             tonic::Response<super::ImportQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// QueueBackupService copies a queue's definition and progress out of a cluster, and into one. `tidelog  topic export` and `import` use it. It has the errors of QueueService.
@@ -13429,8 +13353,7 @@ pub mod mirror_service_server {
             tonic::Response<super::CreateMirrorResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeMirrors returns the progress of mirrors. It needs Describe on the cluster, and leaves out
         /// the topics that the caller may not describe.
@@ -13441,8 +13364,7 @@ pub mod mirror_service_server {
             tonic::Response<super::DescribeMirrorsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ChangeMirror pauses, resumes or deletes a mirror, or records consent.
         async fn change_mirror(
@@ -13452,8 +13374,7 @@ pub mod mirror_service_server {
             tonic::Response<super::ChangeMirrorResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// VerifyMirror compares the next records of one partition with the source's.
         async fn verify_mirror(
@@ -13463,8 +13384,7 @@ pub mod mirror_service_server {
             tonic::Response<super::VerifyMirrorResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// PromoteMirror makes topics writable. Repeat it until `waiting_for` is empty.
         async fn promote_mirror(
@@ -13474,8 +13394,7 @@ pub mod mirror_service_server {
             tonic::Response<super::PromoteMirrorResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// RejoinMirror turns topics into mirrors of their promoted copies. Repeat it until `waiting_for` is
         /// empty.
@@ -13486,8 +13405,7 @@ pub mod mirror_service_server {
             tonic::Response<super::RejoinMirrorResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// SetTopicMode makes topics read-only or writable. It needs Alter on the topics. Repeat it until
         /// `waiting_for` is empty.
@@ -13498,8 +13416,7 @@ pub mod mirror_service_server {
             tonic::Response<super::SetTopicModeResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ExportToMirror returns what a mirror of this cluster cannot get through Kafka's protocol. It
         /// needs Describe on the cluster, and leaves out the queues of topics that the caller may not describe.
@@ -13510,8 +13427,7 @@ pub mod mirror_service_server {
             tonic::Response<super::ExportToMirrorResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// MirrorService manages mirrors. Any broker accepts its calls, and each is safe to repeat. They need
@@ -14464,8 +14380,7 @@ pub mod topology_service_server {
             tonic::Response<super::ListQueueDefinitionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ConfigureQueue changes the given settings of a queue, and keeps the others. It can also create it.
         async fn configure_queue(
@@ -14475,8 +14390,7 @@ pub mod topology_service_server {
             tonic::Response<super::ConfigureQueueResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListExchanges lists one page of the exchanges that the caller may describe.
         async fn list_exchanges(
@@ -14486,8 +14400,7 @@ pub mod topology_service_server {
             tonic::Response<super::ListExchangesResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CreateExchange succeeds if the same exchange exists, and fails with DUPLICATE_RESOURCE if it differs.
         async fn create_exchange(
@@ -14497,8 +14410,7 @@ pub mod topology_service_server {
             tonic::Response<super::CreateExchangeResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteExchange deletes an exchange if it exists, with the bindings from and to it.
         async fn delete_exchange(
@@ -14508,8 +14420,7 @@ pub mod topology_service_server {
             tonic::Response<super::DeleteExchangeResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ChangeBinding adds or removes a binding.
         async fn change_binding(
@@ -14519,8 +14430,7 @@ pub mod topology_service_server {
             tonic::Response<super::ChangeBindingResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// TopologyService reads and changes all settings of queues, and the exchanges that route to them. It has
@@ -15178,8 +15088,7 @@ pub mod route_service_server {
             tonic::Response<super::ListRoutesResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// SetRouteUser replaces the user of an existing route.
         async fn set_route_user(
@@ -15189,8 +15098,7 @@ pub mod route_service_server {
             tonic::Response<super::SetRouteUserResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// RouteService lists routes and changes their users. A route works only while its user exists, may read
@@ -16433,8 +16341,7 @@ pub mod security_service_server {
             &self,
             request: tonic::Request<super::WhoAmIRequest>,
         ) -> std::result::Result<tonic::Response<super::WhoAmIResponse>, tonic::Status> {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeSecurity returns the responding broker's mode, and what enforcing it would deny.
         async fn describe_security(
@@ -16444,8 +16351,7 @@ pub mod security_service_server {
             tonic::Response<super::DescribeSecurityResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CreateUser creates a user. It fails with DUPLICATE_RESOURCE if the user exists.
         async fn create_user(
@@ -16455,8 +16361,7 @@ pub mod security_service_server {
             tonic::Response<super::CreateUserResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// SetPassword replaces a user's password. Clients that used the old one must authenticate again.
         async fn set_password(
@@ -16466,8 +16371,7 @@ pub mod security_service_server {
             tonic::Response<super::SetPasswordResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteUser deletes a user with its password, tokens, ACLs and quotas. The caller becomes the user
         /// of its working routes.
@@ -16478,8 +16382,7 @@ pub mod security_service_server {
             tonic::Response<super::DeleteUserResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListUsers lists the users, sorted by name.
         async fn list_users(
@@ -16489,8 +16392,7 @@ pub mod security_service_server {
             tonic::Response<super::ListUsersResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CreateToken creates an API token that authenticates as a user.
         async fn create_token(
@@ -16500,8 +16402,7 @@ pub mod security_service_server {
             tonic::Response<super::CreateTokenResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteToken revokes an API token.
         async fn delete_token(
@@ -16511,8 +16412,7 @@ pub mod security_service_server {
             tonic::Response<super::DeleteTokenResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListTokens lists API tokens without their secrets, sorted by id.
         async fn list_tokens(
@@ -16522,8 +16422,7 @@ pub mod security_service_server {
             tonic::Response<super::ListTokensResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CreateAcls adds ACLs. Adding one that exists has no effect.
         async fn create_acls(
@@ -16533,8 +16432,7 @@ pub mod security_service_server {
             tonic::Response<super::CreateAclsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteAcls deletes the ACLs that match any of the filters.
         async fn delete_acls(
@@ -16544,8 +16442,7 @@ pub mod security_service_server {
             tonic::Response<super::DeleteAclsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListAcls lists ACLs, sorted by principal and resource.
         async fn list_acls(
@@ -16555,8 +16452,7 @@ pub mod security_service_server {
             tonic::Response<super::ListAclsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CheckAcl says whether a principal may do something when ACLs are enforced, and why.
         async fn check_acl(
@@ -16566,8 +16462,7 @@ pub mod security_service_server {
             tonic::Response<super::CheckAclResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// SetQuotas sets or removes the quotas of a user.
         async fn set_quotas(
@@ -16577,8 +16472,7 @@ pub mod security_service_server {
             tonic::Response<super::SetQuotasResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListQuotas lists all quotas, sorted by user.
         async fn list_quotas(
@@ -16588,8 +16482,7 @@ pub mod security_service_server {
             tonic::Response<super::ListQuotasResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// SecurityService manages who may do what.
@@ -17578,8 +17471,7 @@ pub mod preview_service_server {
             tonic::Response<super::PreviewChangesResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// PreviewService compares the cluster with the state that a set of changes would result in.
@@ -18327,8 +18219,7 @@ pub mod remote_service_server {
             tonic::Response<super::DescribeRemoteResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CheckRemote compares the next objects of one partition with its manifest.
         async fn check_remote(
@@ -18338,8 +18229,7 @@ pub mod remote_service_server {
             tonic::Response<super::CheckRemoteResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// FlushRemote uploads the stable records of one partition now.
         async fn flush_remote(
@@ -18349,8 +18239,7 @@ pub mod remote_service_server {
             tonic::Response<super::FlushRemoteResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
         /// call changes nothing, unless it adds `take_over` or rewinds groups that the first call did not.
@@ -18361,8 +18250,7 @@ pub mod remote_service_server {
             tonic::Response<super::RestoreClusterResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// RestoreTopic starts to restore a deleted topic with its committed offsets, under a new id.
         async fn restore_topic(
@@ -18372,8 +18260,7 @@ pub mod remote_service_server {
             tonic::Response<super::RestoreTopicResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// RemoteService manages what a cluster keeps in its object store. Any broker accepts its calls. They
@@ -18904,8 +18791,7 @@ pub mod backup_service_server {
             tonic::Response<super::FlushBackupResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CheckBackup does the same, and then tells whether the cluster could be restored.
         async fn check_backup(
@@ -18915,8 +18801,7 @@ pub mod backup_service_server {
             tonic::Response<super::CheckBackupResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ClaimStore makes the brokers use their object store again, if none of them recognizes it.
         async fn claim_store(
@@ -18926,8 +18811,7 @@ pub mod backup_service_server {
             tonic::Response<super::ClaimStoreResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// BackupService has the calls for the backup of the whole cluster. They need the same as those of
@@ -19596,8 +19480,7 @@ pub mod schema_service_server {
             tonic::Response<super::RegisterSchemaResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// GetSchema returns a schema by id, or by subject and version.
         async fn get_schema(
@@ -19607,8 +19490,7 @@ pub mod schema_service_server {
             tonic::Response<super::GetSchemaResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListSubjects lists one page of the subjects that the caller may describe.
         async fn list_subjects(
@@ -19618,8 +19500,7 @@ pub mod schema_service_server {
             tonic::Response<super::ListSubjectsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DeleteSubject deletes one version of a subject, or all of them.
         async fn delete_subject(
@@ -19629,8 +19510,7 @@ pub mod schema_service_server {
             tonic::Response<super::DeleteSubjectResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ConfigureSubject reads or changes the compatibility level and the mode.
         async fn configure_subject(
@@ -19640,8 +19520,7 @@ pub mod schema_service_server {
             tonic::Response<super::ConfigureSubjectResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// SchemaService manages schemas. Any broker accepts its calls. Changes need feature level 14.
@@ -20581,8 +20460,7 @@ pub mod transaction_service_server {
             tonic::Response<super::InitTransactionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// CommitTransactionOffsets adds offsets to the transaction, and begins one if none is open. The
         /// checks and errors are those of CommitOffsets. Until the transaction ends, FetchOffsets returns the
@@ -20594,8 +20472,7 @@ pub mod transaction_service_server {
             tonic::Response<super::CommitTransactionOffsetsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// EndTransaction commits or aborts. Success means that the decision is on disk at a quorum. The call
         /// also waits up to 2 s for all partitions to make the result visible.
@@ -20606,8 +20483,7 @@ pub mod transaction_service_server {
             tonic::Response<super::EndTransactionResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// DescribeTransaction describes a transactional id, or fails with TRANSACTIONAL_ID_NOT_FOUND.
         async fn describe_transaction(
@@ -20617,8 +20493,7 @@ pub mod transaction_service_server {
             tonic::Response<super::DescribeTransactionResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListTransactions lists one page of the transactional ids that the caller may describe.
         async fn list_transactions(
@@ -20628,8 +20503,7 @@ pub mod transaction_service_server {
             tonic::Response<super::ListTransactionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// AbortTransaction aborts another producer's open transaction, as its timeout would. It fails with
         /// TRANSACTIONAL_ID_NOT_FOUND, or with INVALID_TXN_STATE if no transaction is open.
@@ -20640,8 +20514,7 @@ pub mod transaction_service_server {
             tonic::Response<super::AbortTransactionResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// ListOpenTransactions lists the transactions that hold back the read-committed consumers of a
         /// partition.
@@ -20652,8 +20525,7 @@ pub mod transaction_service_server {
             tonic::Response<super::ListOpenTransactionsResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// AbortOrphanedTransaction aborts a transaction that is open in a partition although no coordinator
         /// knows it, which an unsafe recovery can cause. It fails with INVALID_TXN_STATE otherwise.
@@ -20664,8 +20536,7 @@ pub mod transaction_service_server {
             tonic::Response<super::AbortOrphanedTransactionResponse>,
             tonic::Status,
         > {
-            drop(request);
-            Err(tonic::Status::unimplemented("this server does not implement the method"))
+            Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
     /// TransactionService runs and inspects transactions. Any broker accepts its calls, and a retry of the

@@ -93,4 +93,3 @@ fn share_unary_code(code: &str) -> String {
     assert!(!shared.contains(".unary("), "tonic generates another kind of unary call");
     shared
 }
-

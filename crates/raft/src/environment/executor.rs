@@ -8,7 +8,6 @@ use std::{fmt, io};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::oneshot;
 
-
 /// A piece of blocking work.
 pub type Job = Box<dyn FnOnce() + Send>;
 
@@ -21,7 +20,6 @@ pub trait Executor: Send + Sync + fmt::Debug + 'static {
     fn compute(&self, job: Job) {
         self.run(job);
     }
-
 }
 
 /// Runs `work` on `executor` and waits for its result. Cancelling the wait does not cancel the

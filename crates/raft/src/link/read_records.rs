@@ -148,9 +148,7 @@ pub(crate) async fn copy_snapshot(
     let fits =
         move |copy: &RecordCopy| [copy.offsets().start, start, copy.offsets().end, end].is_sorted();
     let copied = partial.as_ref().filter(|copy| fits(copy)).map(RecordCopy::bytes);
-    // An older leader does not report the size, which is then probably that of the local log.
-    let total = if snapshot.segment_bytes > 0 { snapshot.segment_bytes } else { log.bytes() };
-    if let Err(refusal) = space.resize(total.saturating_sub(copied.unwrap_or(0))) {
+    if let Err(refusal) = space.resize(snapshot.segment_bytes.saturating_sub(copied.unwrap_or(0))) {
         return Err(abandon(executor, partial.take(), refusal).await);
     }
     if copied.is_none() {

@@ -153,7 +153,6 @@ impl Partition {
         self.enqueue_as(AppendKind::Plain(start), batch, info, Box::new(reservation))
     }
 
-
     /// Like [`Partition::enqueue`], but the batch is rejected with `CONDITION_FAILED` unless it would
     /// start at `base_offset`.
     ///

@@ -3,7 +3,7 @@
 use std::io;
 
 use openraft::EntryPayload;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use tidelog_log::{self as log, Kind};
 use tidelog_types::Timestamp;
 
@@ -27,12 +27,15 @@ pub(crate) fn into_new(entry: Entry) -> io::Result<log::NewEntry> {
     Ok(match entry.payload {
         // No-op and membership entries have no time of their own, so pass zero. The log never lets
         // append times decrease, so they get the previous entry's time.
-        EntryPayload::Blank => new(Kind::Blank, Timestamp(0), 0, smallvec![]),
-        EntryPayload::Membership(members) => {
-            new(Kind::Membership, Timestamp(0), 0, smallvec![membership_codec::encode(&members)])
-        }
+        EntryPayload::Blank => new(Kind::Blank, Timestamp(0), 0, SmallVec::new()),
+        EntryPayload::Membership(members) => new(
+            Kind::Membership,
+            Timestamp(0),
+            0,
+            SmallVec::from([membership_codec::encode(&members)]),
+        ),
         EntryPayload::Normal(Proposal::Command { append_time, body }) => {
-            new(Kind::Command, append_time, 0, smallvec![body])
+            new(Kind::Command, append_time, 0, SmallVec::from([body]))
         }
         EntryPayload::Normal(Proposal::Records(records)) => {
             let body = records.body.load().map_err(io::Error::other)?;

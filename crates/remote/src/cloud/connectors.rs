@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use http_body_util::BodyExt;
 use http::Method;
 use http::header::{AUTHORIZATION, HeaderValue};
+use http_body_util::BodyExt;
 use object_store::ClientOptions;
 use object_store::azure::{AzureAuthorizer, AzureCredential, AzureCredentialProvider};
 use object_store::client::{
@@ -106,7 +106,10 @@ impl IdentityConnector {
     /// Trusts the operating system's CAs, and also `remote.ca`: a private store can have its own STS.
     pub(super) fn new(config: &CloudConfig) -> Self {
         let roots = config.ca.clone().map_or(Roots::Only(None), Roots::BesideSystem);
-        Self { metadata: Pool::new(roots.clone(), None), tokens: Pool::new(roots, config.proxy.clone()) }
+        Self {
+            metadata: Pool::new(roots.clone(), None),
+            tokens: Pool::new(roots, config.proxy.clone()),
+        }
     }
 }
 

@@ -59,12 +59,14 @@ impl Pool {
         let response = response.await.map_err(|err| self.explain(&uri, err))?;
         let interrupted =
             |err: reqwest::Error| HttpError::new(HttpErrorKind::Interrupted, err.without_url());
-        Ok(http::Response::from(response).map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+        Ok(http::Response::from(response)
+            .map(|body| HttpResponseBody::new(body.map_err(interrupted))))
     }
 
     /// Returns the client, which is built again once the CAs have changed.
     async fn client(&self, uri: &Uri) -> Result<Client, Box<dyn Error + Send + Sync>> {
-        let needs_tls = uri.scheme_str() != Some("http") || self.proxy().is_some_and(Proxy::has_tls);
+        let needs_tls =
+            uri.scheme_str() != Some("http") || self.proxy().is_some_and(Proxy::has_tls);
         if needs_tls && self.tls.get().is_none() {
             _ = self.tls.set(match self.roots.clone() {
                 Roots::Only(ca) => ClientTls::for_https(ca)?,
@@ -81,7 +83,8 @@ impl Pool {
         {
             return Ok(client.clone());
         }
-        let client = self.build(tls.as_deref().cloned().unwrap_or_else(ClientTls::trusting_none))?;
+        let client =
+            self.build(tls.as_deref().cloned().unwrap_or_else(ClientTls::trusting_none))?;
         *known = Some((client.clone(), tls));
         Ok(client)
     }

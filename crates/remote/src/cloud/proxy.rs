@@ -38,7 +38,6 @@ impl Proxy {
         (!host.is_empty() && port != 0).then_some(Self { host, port, has_tls, authorization })
     }
 
-
     /// Whether the proxy runs on this machine.
     pub(super) fn is_local(&self) -> bool {
         is_loopback(&self.host)
@@ -112,8 +111,7 @@ mod tests {
 
     #[test]
     fn other_forms_are_refused() {
-        for text in ["a:1", "socks://a:1", "http://a", "http://:1", "http://a:1/b"]
-        {
+        for text in ["a:1", "socks://a:1", "http://a", "http://:1", "http://a:1/b"] {
             assert_eq!(Proxy::parse(text), None, "{text}");
         }
     }

@@ -4,8 +4,8 @@
 //! outage, a broker would then report corruption, or restore only a part of a backup. The library
 //! still parses the XML, in which a `<` can only start a tag.
 
-use http_body_util::BodyExt;
 use http::{Method, StatusCode};
+use http_body_util::BodyExt;
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody};
 
 /// Azure has the largest pages, with 5,000 entries of about 1 KiB.

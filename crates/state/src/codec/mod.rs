@@ -25,9 +25,9 @@
 //! Every new field is a tagged field, as in KIP-482. Unlike there, an unknown tag is an error, because
 //! a replica that skipped state would diverge. So a tagged field has no size.
 //!
-//! A value has the version `TAGGED` if and only if one of its tagged fields is set. The feature level
-//! that guards a field therefore also keeps the new version away from older builds, and a state machine
-//! need not know the cluster's level.
+//! A value is written in the version `TAGGED` only if one of its tagged fields is set, because release
+//! 0.2.0 reads no other value in that version. This release reads any, so the next one can write only
+//! `TAGGED`, without a feature level.
 
 #[macro_use]
 mod declaration;
@@ -73,8 +73,7 @@ pub(crate) fn decode<T: Stored>(
     bytes: &[u8],
 ) -> Result<T, DecodeError> {
     match bytes {
-        [TAGGED, rest @ ..] => Reader::tagged(what, rest)
-            .read_all(|reader| reader.read_if(|value: &mut T| needed_level(value).is_some())),
+        [TAGGED, rest @ ..] => Reader::tagged(what, rest).read_all(T::read),
         _ => Reader::legacy(what, legacy, bytes)?.read_all(T::read),
     }
 }
@@ -86,17 +85,17 @@ pub(crate) const fn is_ascending(tags: &[u8]) -> bool {
     }
 }
 
-/// Lets tests check the tagged layout of a type before it has a tagged field.
-pub trait TaggedLayout: Sized {
-    /// Writes the value in the tagged layout, and reads it back.
-    fn through_tagged_layout(&self) -> Result<Self, DecodeError>;
+/// Lets tests check the tagged layout of a value without a tagged field.
+pub trait TaggedLayout {
+    /// Encodes the value as the next release will.
+    fn encode_tagged(&self) -> Vec<u8>;
 }
 
 impl<T: Stored> TaggedLayout for T {
-    fn through_tagged_layout(&self) -> Result<Self, DecodeError> {
+    fn encode_tagged(&self) -> Vec<u8> {
         let mut writer = Writer::new(TAGGED);
         writer.write(self);
-        Reader::tagged("value", &writer.finish()[1..]).read_all(T::read)
+        writer.finish()
     }
 }
 

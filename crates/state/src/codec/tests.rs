@@ -78,7 +78,6 @@ fn bad_bytes_are_errors() {
         ("no version", &[][..]),
         ("version 0", &[0]),
         ("a version that never existed", &[3, 0, 0, 0, 1, b'a', 0, 0, 0, 0, 0]),
-        ("no tagged field", &[26, 0, 0, 0, 1, b'a', 0, 0, 0, 0, 0, 0]),
         ("a stored default", &[26, 0, 0, 0, 1, b'a', 0, 0, 0, 0, 0, 1, 0, 0]),
         ("no end of the tags", &[26, 0, 0, 0, 1, b'a', 0, 0, 0, 0, 0, 1, 9]),
         ("a huge length", &[1, 0xff, 0xff, 0xff, 0xff]),

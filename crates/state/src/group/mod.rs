@@ -105,6 +105,5 @@ pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use staged::Consumer;
 pub use topics::{AssignedTopics, Topics};
 
-
 /// A topic partition. It uses the topic's id, so that a re-created topic doesn't inherit offsets.
 type Partition = (TopicId, PartitionId);

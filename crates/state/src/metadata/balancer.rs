@@ -284,7 +284,7 @@ impl Machine {
 
     /// Notes that an operator has named the brokers of these partitions.
     pub(super) fn pin(&mut self, groups: impl Iterator<Item = RaftGroupId>, time: Timestamp) {
-        if self.feature_level < FeatureLevel::BALANCER {
+        if !self.records_moves() {
             return;
         }
         let record = MoveRecord { reason: MoveReason::Manual, before: Vec::new(), time };

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::FeatureLevel;
-
 use super::{ConfigSpec, ConfigType};
 
 /// The most items of a list. No valid list is this long, so this only bounds memory.
@@ -19,10 +17,10 @@ const RATIO_BYTES_MAX: usize = 40;
 const DELETE_FIRST: &str = "delete,compact";
 
 impl ConfigSpec {
-    /// Converts a value from a Kafka client or broker to a spelling that the metadata accepts at
-    /// `level`. An invalid value stays invalid.
+    /// Converts a value from a Kafka client or broker to a spelling that the metadata accepts.
+    /// An invalid value stays invalid.
     #[must_use]
-    pub fn from_kafka(&self, text: &str, level: FeatureLevel) -> String {
+    pub fn from_kafka(&self, text: &str) -> String {
         let text = text.trim();
         let text = match self.value_type() {
             ConfigType::Boolean => text.to_ascii_lowercase(),
@@ -30,7 +28,7 @@ impl ConfigSpec {
             ConfigType::List => distinct_items(text),
             _ => text.to_owned(),
         };
-        let is_kept = level >= FeatureLevel::KAFKA_CONFIGS && text.len() <= RATIO_BYTES_MAX;
+        let is_kept = text.len() <= RATIO_BYTES_MAX;
         match self.respelled(&text) {
             Some(canonical) if !is_kept => canonical,
             _ => text,
@@ -99,12 +97,12 @@ mod tests {
     const RATIO: &str = "min.cleanable.dirty.ratio";
 
     /// Sets a config as a Kafka client does, and returns what Kafka and gRPC clients then read.
-    fn reported(name: &str, text: &str, level: FeatureLevel) -> Option<(String, String)> {
-        let text = ConfigSpec::find(name).unwrap().from_kafka(text, level);
+    fn reported(name: &str, text: &str) -> Option<(String, String)> {
+        let text = ConfigSpec::find(name).unwrap().from_kafka(text);
         let mut topic = ConfigOverrides::default();
-        topic.change(Catalog::at(level), [(name, Some(&*text))].into_iter()).ok()?;
+        topic.change(Catalog::Spelled, [(name, Some(&*text))].into_iter()).ok()?;
         let stored = crate::codec::encode(5, &topic);
-        assert_eq!(stored[0] == 5, level < FeatureLevel::KAFKA_CONFIGS || !topic.has_spellings());
+        assert_eq!(stored[0] == 5, !topic.has_spellings());
         let all = ScopedConfig::all(&ConfigOverrides::default(), &topic);
         let config = all.iter().find(|config| config.spec.name() == name).unwrap();
         Some((config.kafka_value(), config.value()))
@@ -112,38 +110,30 @@ mod tests {
 
     #[test]
     fn a_value_is_reported_as_kafka_reports_it() {
-        for (name, text, kafka, native, before) in [
-            ("cleanup.policy", " compact , delete,compact", "compact,delete", None, None),
-            (
-                "cleanup.policy",
-                "delete, compact",
-                DELETE_FIRST,
-                Some("compact,delete"),
-                Some("compact,delete"),
-            ),
-            ("leader.replication.throttled.replicas", "1:2, 0:1", "1:2,0:1", None, None),
-            (RATIO, "0.33333", "0.33333", None, Some("0.333")),
-            (RATIO, "0.50", "0.5", None, None),
-            (RATIO, "1E-2", "0.01", None, None),
-            (RATIO, "0.0001", "1.0E-4", Some("0.0001"), Some("0.0")),
-            (RATIO, "0.00025", "2.5E-4", Some("0.00025"), Some("0.0")),
-            (RATIO, "1e-300", "0.0", Some("0"), None),
-            (RATIO, "1", "1.0", Some("1"), None),
-            (RATIO, "-0", "0.0", Some("0"), None),
-            ("preallocate", "TRUE", "true", None, None),
-            ("retention.ms", " 5 ", "5", None, None),
+        for (name, text, kafka, native) in [
+            ("cleanup.policy", " compact , delete,compact", "compact,delete", None),
+            ("cleanup.policy", "delete, compact", DELETE_FIRST, Some("compact,delete")),
+            ("leader.replication.throttled.replicas", "1:2, 0:1", "1:2,0:1", None),
+            (RATIO, "0.33333", "0.33333", None),
+            (RATIO, "0.50", "0.5", None),
+            (RATIO, "1E-2", "0.01", None),
+            (RATIO, "0.0001", "1.0E-4", Some("0.0001")),
+            (RATIO, "0.00025", "2.5E-4", Some("0.00025")),
+            (RATIO, "1e-300", "0.0", Some("0")),
+            (RATIO, "1", "1.0", Some("1")),
+            (RATIO, "-0", "0.0", Some("0")),
+            ("preallocate", "TRUE", "true", None),
+            ("retention.ms", " 5 ", "5", None),
         ] {
-            let found = reported(name, text, FeatureLevel::KAFKA_CONFIGS).unwrap();
+            let found = reported(name, text).unwrap();
             assert_eq!((&*found.0, &*found.1), (kafka, native.unwrap_or(kafka)), "{name}={text}");
-            let (found, _) = reported(name, text, FeatureLevel::FAILOVERS).unwrap();
-            assert_eq!(found, before.unwrap_or(kafka), "{name}={text} before the upgrade");
         }
     }
 
     #[test]
     fn a_ratio_is_not_rounded_into_its_range() {
         for text in ["1.0001", "-0.0001", "NaN", "half"] {
-            assert_eq!(reported(RATIO, text, FeatureLevel::KAFKA_CONFIGS), None, "{text}");
+            assert_eq!(reported(RATIO, text), None, "{text}");
         }
     }
 }

@@ -165,7 +165,7 @@ impl Machine {
     /// The brokers that can receive new replicas, sorted by id. Excludes draining brokers, and
     /// brokers that have joined but not yet registered.
     pub fn eligible_brokers(&self) -> impl Iterator<Item = &Broker> {
-        let skips_joining = self.feature_level >= FeatureLevel::IDS;
+        let skips_joining = self.skips_joining_brokers();
         self.brokers.values().filter(move |broker| {
             let waits = skips_joining && broker.is_joining();
             !broker.is_draining && !waits
@@ -284,7 +284,7 @@ impl Machine {
     pub fn topic_codec(&self, id: TopicId) -> Option<Codec> {
         let key = ConfigKey::CompressionType;
         let value = self.topics.get(&id)?.configs.find(key).or(self.configs.find(key));
-        match value.filter(|_| self.feature_level >= FeatureLevel::KAFKA_CONFIGS)? {
+        match value.filter(|_| self.applies_compression_type())? {
             ConfigValue::Word("uncompressed") => Some(Codec::None),
             ConfigValue::Word(name) => Codec::from_name(name),
             ConfigValue::Number(_) | ConfigValue::Permille(_) => None,

@@ -76,6 +76,7 @@ pub mod plan;
 mod queues;
 mod racks;
 mod registry;
+mod replay;
 mod reports;
 mod schemas;
 mod security;
@@ -110,9 +111,7 @@ pub use mirrors::{
 pub use move_reports::MoveReport;
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
 pub use placement::place;
-pub use plan::{
-    Load, RebuildForecast, forecast_rebuild,
-};
+pub use plan::{Load, RebuildForecast, forecast_rebuild};
 pub use queues::{
     AWAITED_QUEUES_MAX, Amendment, BINDINGS_MAX, Binding, Destination, EXCHANGE_BYTES_MAX,
     EXCHANGES_MAX, Exchange, ExchangeKind, HeaderMatch, Hop, NewQueueTopic, QUEUE_TOPIC_RETENTION,
@@ -136,4 +135,3 @@ pub use topic::{
     Partition, PartitionState, REPLICATION_FACTOR_DEFAULT_MAX, REPLICATION_FACTOR_MAX, TOPICS_MAX,
     Topic, TopicState,
 };
-

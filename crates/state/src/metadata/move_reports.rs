@@ -13,10 +13,11 @@ const REPORTS_MAX: usize = 32;
 /// The most entries in each list of a report.
 const ENTRIES_MAX: usize = 200;
 
-/// What a move lacks. `common.proto` documents the fields.
+/// What a move lacks.
 ///
 /// Several brokers and repeated calls add to one report, so [`MoveReport::merge`] is idempotent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`common.proto` documents the fields")]
 pub struct MoveReport {
     pub command: String,
     pub source: String,

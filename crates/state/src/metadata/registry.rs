@@ -246,7 +246,7 @@ impl Machine {
         }
         self.brokers.remove(&id);
         self.removed.insert(id, incarnation);
-        if self.feature_level >= FeatureLevel::TLS {
+        if self.records_removal_times() {
             // Never move the time back, or a revoked certificate could become valid again.
             self.removal_times.insert(id, self.removed_at(id).map_or(now, |last| last.max(now)));
         }

@@ -83,8 +83,6 @@ fn index_names(machine: &mut Machine) -> bool {
     live.all(|topic| machine.names.insert(topic.name.clone(), topic.id).is_none())
 }
 
-
-
 impl Keyed for Topic {
     type Key = TopicId;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use tidelog_types::{
-    BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, FeatureLevel, NodeId, PartitionId, RaftGroupId,
-    Timestamp, TopicId, TopicName, plural,
+    BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, NodeId, PartitionId, RaftGroupId, Timestamp,
+    TopicId, TopicName, plural,
 };
 
 use super::config_overrides::Catalog;
@@ -271,7 +271,7 @@ impl Machine {
         Err(Rejection::new(ErrorCode::InvalidReplicationFactor, message))
     }
 
-    /// The brokers to place new replicas on, with their racks. From [`FeatureLevel::PLACEMENT`] on,
+    /// The brokers to place new replicas on, with their racks. From level 5 on,
     /// unreachable brokers are included only if there are too few reachable ones.
     pub(super) fn candidates(
         &self,
@@ -279,7 +279,7 @@ impl Machine {
         unreachable: &[BrokerId],
     ) -> impl Iterator<Item = (BrokerId, Option<&str>)> {
         let mut candidates: Vec<&Broker> = self.eligible_brokers().collect();
-        if self.feature_level() >= FeatureLevel::PLACEMENT {
+        if self.avoids_unreachable_brokers() {
             candidates.sort_by_key(|broker| unreachable.contains(&broker.id));
             let live = candidates.iter().filter(|broker| !unreachable.contains(&broker.id)).count();
             candidates.truncate(live.max(replication_factor as usize));

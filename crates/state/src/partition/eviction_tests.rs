@@ -6,7 +6,7 @@ use tidelog_types::{
 
 use super::producers::{Limits, PRODUCER_KEPT_MS_MIN};
 use super::test_batch::batch;
-use super::{Decision, Event, Machine, Sequencer, Settlement};
+use super::{Decision, Event, FirstSequence, Machine, Sequencer, Settlement};
 
 struct Leader {
     machine: Machine,
@@ -84,7 +84,10 @@ fn a_producer_that_is_about_to_be_evicted_needs_a_free_slot() {
     leader.append(2, PRODUCER_KEPT_MS_MIN - 1);
     assert!(matches!(leader.offer(3, PRODUCER_KEPT_MS_MIN), Decision::Append { .. }));
     let next = batch(ProducerId(1), ProducerEpoch(0), 1, 1);
-    assert_eq!(leader.sequencer.offer(&next, FirstSequence::Zero, Timestamp(PRODUCER_KEPT_MS_MIN)), FULL);
+    assert_eq!(
+        leader.sequencer.offer(&next, FirstSequence::Zero, Timestamp(PRODUCER_KEPT_MS_MIN)),
+        FULL
+    );
 }
 
 #[test]
@@ -97,7 +100,10 @@ fn the_sequencer_and_the_machine_have_the_same_producer_table() {
         let retry = batch(ProducerId(producer), ProducerEpoch(0), 0, 1);
         let next = batch(ProducerId(producer), ProducerEpoch(0), 1, 1);
         for batch in [retry, next] {
-            let decisions = (leader.sequencer.offer(&batch, FirstSequence::Zero, now), restarted.offer(&batch, FirstSequence::Zero, now));
+            let decisions = (
+                leader.sequencer.offer(&batch, FirstSequence::Zero, now),
+                restarted.offer(&batch, FirstSequence::Zero, now),
+            );
             let admits = |d| matches!(d, Decision::Append { .. });
             assert_eq!(admits(decisions.0), admits(decisions.1), "producer {producer}");
         }

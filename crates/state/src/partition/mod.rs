@@ -99,4 +99,3 @@ pub use transactions::{OpenTransaction, Transactions};
 pub use write_mode::{
     MIRROR_OFFSET_MAX, ModeCommand, RESTORE_REVISION, SourceCheckpoint, WriteMode, WriteState,
 };
-

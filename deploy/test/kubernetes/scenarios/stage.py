@@ -15,7 +15,7 @@ from .page import Page, Shell
 
 PROJECT = Path(__file__).resolve().parents[4]
 # The commit of the release that the upgrade starts from.
-RELEASED = "feaf9230"
+RELEASED = "2d03d564"
 # The commit of the first release with a chart.
 RELEASED_CHART = "a046c4bb"
 

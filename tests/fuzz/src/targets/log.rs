@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tidelog_log::disk::{Disk, Open};
 use tidelog_log::flusher::InlineFlusher;
 use tidelog_log::sim::{Image, SimDisk};
@@ -157,8 +157,8 @@ fn write() -> Written {
     let log = Log::create(env, GROUP, config()).expect("an empty disk");
     for index in 0..ENTRIES {
         let body: SmallVec<Bytes, 1> = match index {
-            0 => smallvec![Bytes::from_static(b"members")],
-            _ => smallvec![batch::sample(Codec::None, None).into()],
+            0 => SmallVec::from([Bytes::from_static(b"members")]),
+            _ => SmallVec::from([batch::sample(Codec::None, None).into()]),
         };
         let entry = NewEntry {
             original: None,

@@ -64,8 +64,6 @@ pub(super) const METADATA_SNAPSHOT: Target = target!(
     metadata::Machine::encode
 );
 
-
-
 pub(super) const GROUP_COMMAND: Target = target!(
     "group-command",
     [golden("group_command"), golden("group_kafka_command")].concat(),
@@ -110,7 +108,7 @@ pub(super) fn round<T: TaggedLayout + PartialEq + Debug>(
     verdict(decode(input), |value| {
         let again = decode(&encode(&value)).expect("what was encoded is decoded");
         assert_eq!(again, value);
-        assert_eq!(value.through_tagged_layout(), Ok(again));
+        assert_eq!(decode(&value.encode_tagged()), Ok(again));
         variant(&value)
     })
 }

@@ -1,11 +1,18 @@
 //! Kafka's admin APIs, over the wire.
 
 use bytes::Buf;
-use tidelog_broker::config::{HostPort, Config};
+use tidelog_broker::config::{Config, HostPort};
 use tidelog_broker::{Broker, ConfigSpec, Environment};
-use tidelog_kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
-use tidelog_kafka::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
-use tidelog_kafka::messages::{self, alter_configs, alter_partition_reassignments, create_partitions, delete_records, delete_topics, describe_quorum, elect_leaders, incremental_alter_configs};
+use tidelog_kafka::messages::create_topics::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use tidelog_kafka::messages::describe_configs::{
+    DescribeConfigsResource, DescribeConfigsResourceResult,
+};
+use tidelog_kafka::messages::{
+    self, alter_configs, alter_partition_reassignments, create_partitions, delete_records,
+    delete_topics, describe_quorum, elect_leaders, incremental_alter_configs,
+};
 use tidelog_kafka::{Call, Uuid, code, decode_response, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -2,10 +2,12 @@
 
 use bytes::{Buf, Bytes};
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Broker, Environment, Config};
+use tidelog_broker::{Broker, Config, Environment};
 use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use tidelog_kafka::messages::metadata::MetadataRequestTopic;
-use tidelog_kafka::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
+use tidelog_kafka::messages::produce::{
+    PartitionProduceData, PartitionProduceResponse, TopicProduceData,
+};
 use tidelog_kafka::messages::{FetchRequest, MetadataRequest, ProduceRequest, ProduceResponse};
 use tidelog_kafka::{Call, Records, decode_response, encode_request};
 use tidelog_types::batch;

@@ -4,11 +4,15 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use tidelog_broker::config::{HostPort, Span};
-use tidelog_broker::{Broker, Environment, Config};
+use tidelog_broker::{Broker, Config, Environment};
 use tidelog_kafka::messages::consumer_group_heartbeat::TopicPartitions;
 use tidelog_kafka::messages::join_group::JoinGroupRequestProtocol;
-use tidelog_kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use tidelog_kafka::messages::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use tidelog_kafka::messages::offset_commit::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use tidelog_kafka::messages::offset_delete::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
 use tidelog_kafka::messages::offset_fetch::OffsetFetchRequestTopic;
 use tidelog_kafka::messages::sync_group::SyncGroupRequestAssignment;
 use tidelog_kafka::messages::*;

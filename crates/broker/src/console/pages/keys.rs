@@ -1,7 +1,7 @@
 //! A topic's keys with their latest values, and one key's history.
 
-use serde_json::{Value, json};
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
+use serde_json::{Value, json};
 use tidelog_core::{Error, Session, invalid};
 use tidelog_proto::v1::{KeyHistoryRequest, KeyRecord, KeyScanRequest};
 use tidelog_types::event::Envelope;

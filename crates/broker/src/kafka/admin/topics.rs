@@ -56,7 +56,7 @@ async fn create_topic(admin: &Admin, topic: &CreatableTopic) -> Result<TopicInfo
         let name = &config.name;
         let no_value = || Failure::invalid_config(format!("config {name} has no value"));
         let value = config.value.as_ref().ok_or_else(no_value)?;
-        let spelled = ConfigSpec::find(name).map(|it| it.from_kafka(value, admin.feature_level()));
+        let spelled = ConfigSpec::find(name).map(|it| it.from_kafka(value));
         configs.insert(name.clone(), spelled.unwrap_or_else(|| value.clone()));
     }
     Ok(admin.create_topic(&topic.name, placement(topic)?, configs.into_iter().collect()).await?)

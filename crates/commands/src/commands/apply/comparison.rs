@@ -1,7 +1,6 @@
 //! The files compared with the cluster.
 
 use tidelog_client::{Client, ErrorCode};
-use tidelog_types::FeatureLevel;
 use tidelog_types::partitioner::KEY_HASH_CONFIG;
 
 use super::args::DiffArgs;
@@ -41,13 +40,10 @@ impl<'a> Comparison<'a> {
 
         let inherited = cluster::inherited(client, &defaults).await;
         let mut topics = cluster::fetch_pairs(client, declared.topics, &inherited).await?;
-        let has_guards = !queues.roles.is_empty()
-            && client.admin().cluster().await?.feature_level >= FeatureLevel::PROTECTION;
         for pair in &mut topics {
             pair.declared.replication_factor =
                 replication_factor.or(pair.declared.replication_factor);
-            if let Some(role) = queues.roles.get(pair.declared.name.as_str()).filter(|_| has_guards)
-            {
+            if let Some(role) = queues.roles.get(pair.declared.name.as_str()) {
                 queue_topics::complete(pair, *role, &inherited);
             }
             if let Some(existing) = &pair.existing {

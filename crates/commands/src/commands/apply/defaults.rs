@@ -7,7 +7,6 @@ use tidelog_broker::ConfigSpec;
 use tidelog_client::Client;
 use tidelog_client::admin::{ConfigEntry, ConfigSource};
 use tidelog_client::schemas::{Compatibility, Setting};
-use tidelog_types::FeatureLevel;
 
 use super::args::{Prune, Pruning};
 use super::configs::{flatten, texts};
@@ -180,9 +179,6 @@ pub(super) async fn plan_cluster_settings<'a>(
 
 /// The cluster settings in which the cluster differs from a new one.
 async fn export_cluster_settings(client: &Client) -> Result<toml::Table, Failure> {
-    if client.admin().cluster().await?.feature_level < FeatureLevel::BALANCER {
-        return Ok(toml::Table::new());
-    }
     let mut settings = client.admin().cluster_settings().await?;
     settings
         .retain(|it| it.source == "cluster" && (&*it.name, &*it.value) != ("balancer.mode", "on"));

@@ -126,10 +126,10 @@ async fn routes(client: &Client) -> Result<Routes, Failure> {
 }
 
 impl Files {
-    /// Leaves out a part that the caller may not read, or that the brokers cannot list.
+    /// Leaves out a part that the caller may not read.
     fn optional<T>(&mut self, what: &str, part: Result<T, Failure>) -> Result<Option<T>, Failure> {
         match part {
-            Err(failure) if failure.is_denied() || failure.is(ErrorCode::Unsupported) => {
+            Err(failure) if failure.is_denied() => {
                 self.gaps.push(format!("the export leaves out {what}: {failure}"));
                 Ok(None)
             }

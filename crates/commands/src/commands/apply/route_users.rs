@@ -9,8 +9,7 @@ use super::plan::{Plan, Resource, Stage};
 use crate::commands::route::spec::{RouteUserSpec, Routes};
 use crate::terminal::Failure;
 
-/// Loads the routes if their users matter. That fails on the brokers of an earlier release, which would give
-/// each new route to the caller.
+/// Loads the routes if their users matter.
 pub(super) async fn load(
     client: &Client,
     declared: &Declarations,

@@ -54,8 +54,7 @@ use crate::terminal::Failure;
 async fn format_version(client: &Client) -> Result<u32, Failure> {
     Ok(match client.admin().cluster().await?.feature_level {
         level if level >= FeatureLevel::SAFE_DEFAULTS => VERSION,
-        level if level >= FeatureLevel::PROTECTION => 2,
-        _ => 1,
+        _ => 2,
     })
 }
 

@@ -21,18 +21,10 @@ pub(super) async fn export(
     client: &Client,
     head: &Head,
 ) -> Result<Vec<SavedQueue>, Failure> {
-    let has_format = head.tidelog_backup >= 2;
-    let listed = client.list_queues().await;
-    // A broker of the first release cannot list queues.
-    let listed = if has_format { listed? } else { listed.unwrap_or_default() };
+    let listed = client.list_queues().await?;
     let mut saved = Vec::new();
     for queue in listed.iter().filter(|queue| queue.topic.as_str() == head.topic) {
         let name = label(&queue.name, &queue.namespace);
-        if !has_format {
-            let advice = "run `tidelog cluster finalize-upgrade` to include queues";
-            warn(globals.color(), &format!("the backup leaves out queue {name}: {advice}"));
-            continue;
-        }
         match export_queue(client, queue, head.partitions).await {
             Ok(Some((queue, 0))) => saved.push(queue),
             Ok(Some((queue, hidden))) => {

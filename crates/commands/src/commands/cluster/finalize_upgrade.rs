@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::{BrokerDescription, ClusterDescription, Finalized};
-use tidelog_types::FeatureLevel;
+use tidelog_types::{BrokerId, FeatureLevel};
 
 use crate::connection::connect;
 use crate::terminal::{Column, Failure, Globals, Page, confirm, ids, warn};
@@ -17,6 +17,10 @@ pub(crate) struct FinalizeUpgradeArgs {
     /// highest that all brokers support
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     level: Option<u32>,
+    /// Brokers that are stopped and will not run the old version again, if a cluster with data from
+    /// before 0.2.0 waits for them
+    #[arg(long, value_name = "IDS", value_delimiter = ',', conflicts_with = "level")]
+    without: Vec<u32>,
     /// Show the features that would be enabled without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -50,14 +54,21 @@ pub(super) async fn run(
 ) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     let admin = client.admin();
-    let plan = admin.check_finalize(args.level.map(FeatureLevel)).await?;
+    let lost = Vec::from_iter(args.without.iter().copied().map(BrokerId));
+    let plan = match lost[..] {
+        [] => admin.check_finalize(args.level.map(FeatureLevel)).await?,
+        _ => admin.check_finalize_without(&lost).await?,
+    };
     let behind = behind(&admin.cluster().await?, plan.level);
     let upgrade = Upgrade::new(args.dry_run, plan, behind);
     upgrade.warnings.iter().for_each(|warning| warn(globals.color(), warning));
     if !args.dry_run && upgrade.is_change() {
         confirm(globals, &upgrade.consequence())?;
-        // Request the level that the user confirmed, even if a higher one is possible by now.
-        admin.finalize_upgrade(Some(FeatureLevel(upgrade.level))).await?;
+        match lost[..] {
+            // Request the level that the user confirmed, even if a higher one is possible by now.
+            [] => admin.finalize_upgrade(Some(FeatureLevel(upgrade.level))).await?,
+            _ => admin.finalize_upgrade_without(&lost).await?,
+        };
     }
     globals.output().item("cluster.finalize-upgrade", &upgrade, |_| upgrade.page())?;
     Ok(ExitCode::SUCCESS)

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Endpoint, Config};
+use tidelog_broker::{Config, Endpoint};
 
 use super::finding::Finding;
 use super::listeners::{self, Listener};

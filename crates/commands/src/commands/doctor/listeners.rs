@@ -4,7 +4,7 @@ use std::io;
 use std::net::TcpListener;
 
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Endpoint, ListenerId, Config};
+use tidelog_broker::{Config, Endpoint, ListenerId};
 
 use super::finding::Finding;
 
@@ -25,7 +25,12 @@ pub(super) struct Listener<'a> {
 pub(super) fn enabled(config: &Config) -> Vec<Listener<'_>> {
     let required = [
         (Endpoint::Client, &config.listener.client.bind, "listener client", "address client"),
-        (Endpoint::Internal, &config.listener.internal.bind, "listener internal", "address internal"),
+        (
+            Endpoint::Internal,
+            &config.listener.internal.bind,
+            "listener internal",
+            "address internal",
+        ),
         (Endpoint::Http, &config.listener.http.bind, "listener http", "address http"),
     ];
     let required = required.map(|(name, bind, bind_check, address_check)| {

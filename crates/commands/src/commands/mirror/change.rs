@@ -3,7 +3,7 @@
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::mirrors::NewMirror;
-use tidelog_types::{FeatureLevel, TopicName};
+use tidelog_types::TopicName;
 
 use super::args::{AcceptArgs, CreateArgs, Named};
 use super::recopy::Verdicts;
@@ -26,14 +26,6 @@ pub(super) async fn create(
         .exclude(args.exclude.clone().unwrap_or_default())
         .replace(args.replace)
         .recopy(args.recopy);
-    // A broker of an earlier release would ignore the flags.
-    if (args.recopy || args.exclude.is_some())
-        && client.admin().cluster().await?.feature_level < FeatureLevel::REPORTS
-    {
-        let message =
-            format!("--exclude and --recopy need feature level {}", FeatureLevel::REPORTS);
-        return Err(Failure::new(message).next_step("run `tidelog cluster finalize-upgrade`"));
-    }
     let mirror = args.mirror.open(client);
     if args.recopy && !dry_run {
         let existing = mirror.clone().dry_run(true).create(new.clone()).await?.existing;

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::mirrors::{Mirror, Promotion};
+use tidelog_types::ErrorCode;
 use tidelog_types::inventory::Path;
-use tidelog_types::{ErrorCode, FeatureLevel};
 
 use super::args::{FailoverArgs, PromoteArgs, Selection};
 use super::status::{add_partitions, omissions_json, topics_json};
@@ -80,15 +80,6 @@ pub(super) async fn fail_over(
     args: &FailoverArgs,
 ) -> Result<(), Failure> {
     let Selection { mirror: named, topics, wait, .. } = &args.promotion.selection;
-    // A broker of an earlier release would ignore the flag.
-    if args.rewind_groups && client.admin().cluster().await?.feature_level < FeatureLevel::FAILOVERS
-    {
-        return Err(Failure::new(format!(
-            "rewinding the groups needs feature level {}",
-            FeatureLevel::FAILOVERS
-        ))
-        .next_step("pass --rewind-groups=false, and rewind them with `tidelog group seek`"));
-    }
     let mirror = named
         .open(client)
         .accepting(args.promotion.accept.clone())

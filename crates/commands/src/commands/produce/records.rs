@@ -181,7 +181,9 @@ mod tests {
         };
         let plain = LineFormat::Value(Input::default());
         assert!(error(b"a\rb\r", &plain).contains("CR line endings"));
-        assert!(error(b"\xff\xfea\0\n\0b", &plain).starts_with("line 2: the text is invalid UTF-16"));
+        assert!(
+            error(b"\xff\xfea\0\n\0b", &plain).starts_with("line 2: the text is invalid UTF-16")
+        );
         assert!(error(b"\n{\n\"value\":", &JSON).starts_with("line 2: EOF while parsing"));
         assert!(error(b"[{\"value\":1},\n", &JSON).starts_with("line 1: EOF while parsing a list"));
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tidelog_client::remote::{CheckOptions, Checked, Remote, RemotePartition, RemoteStatus};
 use tidelog_types::{Offset, Timestamp, TopicPartition};
 
-use super::{Selection, at_leader, if_supported, partitions, size};
+use super::{Selection, at_leader, partitions, size};
 use crate::terminal::progress::bar;
 use crate::terminal::{Exit, Failure, Globals, Page, Zone, confirm, plural};
 
@@ -65,7 +65,7 @@ pub(super) async fn run(
     let progress =
         bar("checking", partitions(&topics).map(|(_, partition)| partition.objects).sum());
     let mut report = Report::default();
-    if url.is_some() && args.repair && if_supported(remote.claim_store().await)? == Some(true) {
+    if url.is_some() && args.repair && remote.claim_store().await? {
         report.repaired.push("the object store was emptied or replaced".to_owned());
     }
     let check = async |(name, status): (TopicPartition, &RemotePartition)| {
@@ -84,10 +84,8 @@ pub(super) async fn run(
     while let Some((name, parts)) = checks.try_next().await? {
         parts.into_iter().for_each(|checked| report.add(&name, checked));
     }
-    if url.is_some()
-        && args.selection.topics.is_empty()
-        && let Some(backup) = if_supported(remote.check_backup().await)?
-    {
+    if url.is_some() && args.selection.topics.is_empty() {
+        let backup = remote.check_backup().await?;
         report.problems.extend(backup.problems);
         report.complete_to_ms =
             backup.complete_to.filter(|_| report.problems.is_empty()).map(|time| time.0);

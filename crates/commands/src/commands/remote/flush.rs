@@ -6,7 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tidelog_client::remote::{Remote, RemoteStatus};
 
-use super::{Selection, at_leader, if_supported, partitions};
+use super::{Selection, at_leader, partitions};
 use crate::terminal::progress::bar;
 use crate::terminal::{Failure, Globals, Page, plural};
 
@@ -33,7 +33,7 @@ pub(super) async fn run(
     let ends: Vec<_> = stream::iter(uploads).buffered(CONCURRENCY).try_collect().await?;
     progress.finish_and_clear();
     if url.is_some() {
-        if_supported(remote.flush_backup().await)?;
+        remote.flush_backup().await?;
     }
     let sentence =
         format!("uploaded {} up to the last stable offset", plural(ends.len() as u64, "partition"));

@@ -77,14 +77,6 @@ async fn at_leader<T>(
         .map_err(|err| Failure::from(err).at(|text| format!("{name}: {text}")))
 }
 
-/// Returns `None` if the cluster is too old for a call of `BackupService`.
-fn if_supported<T>(result: Result<T, tidelog_client::Error>) -> Result<Option<T>, Failure> {
-    match result.map_err(Failure::from) {
-        Err(failure) if failure.is(ErrorCode::Unsupported) => Ok(None),
-        other => other.map(Some),
-    }
-}
-
 fn size(bytes: u64) -> String {
     indicatif::BinaryBytes(bytes).to_string()
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use tidelog_broker::config::{HostPort, TlsMode};
-use tidelog_broker::{Endpoint, Config};
+use tidelog_broker::{Config, Endpoint};
 
 use crate::terminal::{Failure, Format, Globals, Output, Page};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use tidelog_broker::config::{HostPort, read_text};
-use tidelog_broker::{Endpoint, Config};
+use tidelog_broker::{Config, Endpoint};
 
 use super::settings::LISTENERS;
 use crate::certificates::is_loopback;

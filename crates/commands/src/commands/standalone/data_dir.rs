@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use tidelog_broker::{Identity, Config};
+use tidelog_broker::{Config, Identity};
 use tidelog_log::disk::{Disk, OsDisk};
 
 use crate::terminal::Failure;

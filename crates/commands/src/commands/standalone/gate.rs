@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use futures_util::future::{BoxFuture, pending};
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{BoxedIo, Listener, Endpoint, Network, TcpNetwork};
+use tidelog_broker::{BoxedIo, Endpoint, Listener, Network, TcpNetwork};
 use tokio::sync::watch;
 
 /// A TCP network whose listeners accept nothing before [`Gate::open`]. The operating system queues

@@ -126,11 +126,8 @@ async fn offline_partitions(client: &Client) -> Option<String> {
 
 fn start_failure(error: &StartError) -> Failure {
     match error {
-        StartError::Bind { .. } => {
-            Failure::because("cannot start the broker", error).next_step(
-                "stop the process that uses the port, check --bind, or pass --free-ports",
-            )
-        }
+        StartError::Bind { .. } => Failure::because("cannot start the broker", error)
+            .next_step("stop the process that uses the port, check --bind, or pass --free-ports"),
         StartError::Locked(_) => Failure::because("cannot start the broker", error)
             .next_step("stop that process, or choose another --dir"),
         _ => server::start_failure(error),

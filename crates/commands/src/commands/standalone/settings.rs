@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use tempfile::TempDir;
 use tidelog_auth::token::ApiToken;
 use tidelog_broker::config::{AuthorizationMode, ConfigError, HostPort, MemoryFit, variable_of};
-use tidelog_broker::{Endpoint, Config};
+use tidelog_broker::{Config, Endpoint};
 use tidelog_client::{Client, Credentials};
 
 use super::addresses::Addresses;

@@ -47,9 +47,7 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     if found.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    // A broker of the first release has no queues, and cannot list them.
-    let queues =
-        if globals.yes { Vec::new() } else { client.list_queues().await.unwrap_or_default() };
+    let queues = if globals.yes { Vec::new() } else { client.list_queues().await? };
     confirm(globals, &consequence(&found, &queues))?;
     let mut outcomes = Outcomes::default();
     let mut deleted = Vec::new();

@@ -73,7 +73,6 @@ impl Load {
         &self.stats
     }
 
-
     /// Whether every producer has finished.
     #[must_use]
     pub fn is_done(&self) -> bool {

@@ -31,7 +31,6 @@ use crate::connection::Access;
 use crate::lab::local::WorkDir;
 use crate::terminal::{CredentialOptions, Failure, Globals, Interrupt, Login, Target, runtime};
 
-
 /// The topic of the orders.
 pub const TOPIC: &str = "orders";
 const PARTITIONS: u32 = 3;

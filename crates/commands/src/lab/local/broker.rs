@@ -463,7 +463,6 @@ mod tests {
         let client = &written["listener"]["client"];
         assert_eq!(client["bind"].as_str(), Some(broker.ports().client_address().as_str()));
         assert_eq!(written["storage"]["cache_bytes"].as_integer(), Some(5));
-        // Release 0.1.0, which the upgrade test starts from, rejects this section.
         assert_eq!(written["listener"].get("kafka"), None);
     }
 

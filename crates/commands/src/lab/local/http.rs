@@ -37,7 +37,10 @@ pub(crate) async fn http_get_with(
             let client = client.tls_backend_preconfigured(config).resolve(host, at);
             (client, format!("https://{server}{path}"))
         }
-        None => (client.tls_backend_preconfigured(ClientTls::trusting_none()), format!("http://{at}{path}")),
+        None => (
+            client.tls_backend_preconfigured(ClientTls::trusting_none()),
+            format!("http://{at}{path}"),
+        ),
     };
     let mut request = client.build().map_err(io::Error::other)?.get(url);
     if let Some(value) = authorization.filter(|_| tls.is_some() || at.ip().is_loopback()) {

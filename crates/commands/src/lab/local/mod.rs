@@ -37,7 +37,6 @@ pub use parent::parent_watch;
 pub use ports::free_ports;
 pub use work_dir::WorkDir;
 
-
 /// The configuration of a local cluster.
 #[derive(Clone, Debug)]
 pub struct Setup {

@@ -99,7 +99,6 @@ impl Page {
         self.with(Section::Properties(properties.into_iter().collect()))
     }
 
-
     /// Adds a table. Each row has a cell for every column.
     #[must_use]
     pub fn table(

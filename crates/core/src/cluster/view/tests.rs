@@ -21,7 +21,7 @@ fn environment(maps: Arc<dyn OpenMap>) -> Environment {
         entropy: Arc::new(|| 7),
         boot: String::new(),
         connector: Arc::new(TcpConnector),
-hooks: None,
+        hooks: None,
     };
     let network = Arc::new(TcpNetwork);
     let software = crate::software("");

@@ -24,7 +24,7 @@ use tidelog_state::metadata::plan::{Facts, Goals, Mark, Proposal, next_moves, wo
 use tidelog_state::metadata::{
     BalancerMode, Command, Machine, Outcome, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX,
 };
-use tidelog_types::{BrokerId, FeatureLevel, TopicId};
+use tidelog_types::{BrokerId, TopicId};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -72,11 +72,6 @@ pub(crate) async fn start_moves(
     moves: Vec<PlannedMove>,
     deadline: Instant,
 ) -> Result<usize, Error> {
-    let count = moves.len();
-    if cluster.machine().feature_level() < FeatureLevel::BALANCER {
-        let moves = moves.into_iter().map(|planned| planned.to).collect();
-        return cluster.propose(&Command::MovePartitions { moves }, deadline).await.map(|_| count);
-    }
     match cluster.propose(&Command::Balance { moves }, deadline).await? {
         Outcome::PartitionsMove { changed } => Ok(changed as usize),
         other => Err(unexpected(&other)),

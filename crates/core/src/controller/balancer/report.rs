@@ -7,7 +7,7 @@ use bytesize::ByteSize;
 use tidelog_proto::v1::ReplicaCopy;
 use tidelog_state::metadata::plan::{Obstacle, Shortfall};
 use tidelog_state::metadata::{BalancerMode, ClusterSetting, Machine, MoveReason};
-use tidelog_types::{BrokerId, FeatureLevel, RaftGroupId, plural};
+use tidelog_types::{BrokerId, RaftGroupId, plural};
 
 use super::progress::{Hindrance, Progress};
 use crate::cluster::balancer_report::Report;
@@ -110,9 +110,8 @@ pub(crate) fn describe_shortfall(machine: &Machine, shortfall: &Shortfall) -> St
 /// Says that the balancer is paused, or that an upgraded cluster has not turned it on. Up to three brokers
 /// have little to balance.
 pub(crate) fn mode_warning(machine: &Machine) -> Option<String> {
-    let is_undecided = machine.explicit_setting(ClusterSetting::Mode).is_none()
-        && machine.feature_level() >= FeatureLevel::BALANCER
-        && machine.brokers().len() > 3;
+    let is_undecided =
+        machine.explicit_setting(ClusterSetting::Mode).is_none() && machine.brokers().len() > 3;
     let line = match machine.balancer_mode() {
         BalancerMode::Paused => {
             "the balancer is paused, so it rebuilds no replicas: tidelog cluster rebalance --resume"

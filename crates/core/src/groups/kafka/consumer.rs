@@ -272,7 +272,7 @@ async fn join(
     let (member, client_id) = (join.member.clone(), join.client_id.clone());
     let client_host = truncate(client.host, CLIENT_ID_BYTES_MAX).to_owned();
     let mut proposed = propose_join(group, join.clone(), assignor, client_host.clone()).await;
-    if migration::is_mismatch(&proposed) && migration::is_enabled(group).await? {
+    if migration::is_mismatch(&proposed) {
         proposed = migration::upgrade(group, join, assignor, client_host).await;
     }
     proposed?;

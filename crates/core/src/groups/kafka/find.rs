@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel};
+use tidelog_types::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::route::Failure;
-use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, rejected};
+use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::coordinator::{create_coordinators, live_leader};
 use crate::endpoint::{Endpoint, ListenerId};
 use crate::request::group_name;
@@ -81,7 +81,7 @@ async fn find(
     }
     let (cluster, deadline) = match prepared {
         Some(prepared) => prepared.clone()?,
-        None => prepared.insert(prepare(session, kind).await).clone()?,
+        None => prepared.insert(prepare(session).await).clone()?,
     };
     let unavailable = |reason: &str| {
         let message = format!("the coordinator of {id} {reason}");
@@ -101,17 +101,9 @@ async fn find(
     Ok(CoordinatorAddress { broker, host: address.host.clone(), port: address.port })
 }
 
-async fn prepare(session: &Session, kind: CoordinatorKind) -> Prepared {
+async fn prepare(session: &Session) -> Prepared {
     let cluster = session.core.cluster()?;
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-    let (level, what) = match kind {
-        CoordinatorKind::Group => (FeatureLevel::KAFKA, "a Kafka consumer group"),
-        CoordinatorKind::Transaction => (FeatureLevel::TRANSACTIONS, "a transaction"),
-    };
-    if cluster.machine().feature_level() < level {
-        cluster.catch_up(deadline).await?;
-        cluster.machine().require(level, what).map_err(rejected)?;
-    }
     // Creating the coordinators can fail, for example while the cluster has too few brokers. Return
     // an error that makes the client retry.
     let created = create_coordinators(&session.core, &cluster, deadline).await;

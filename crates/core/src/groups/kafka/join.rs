@@ -133,7 +133,7 @@ async fn enter_rebalance(
     loop {
         group.record_heartbeat(&id);
         let is_mixed = group.read(migration::is_server_assigned);
-        let proposed = if is_mixed && migration::is_enabled(group).await? {
+        let proposed = if is_mixed {
             migration::join_mixed(group, &id, is_new, &protocol_type, &settings).await
         } else {
             let (member, protocol_type, settings) =

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tidelog_raft::{CommandError, Role};
 use tidelog_state::group::{Command, Group, KafkaCommand, Outcome};
-use tidelog_types::{ErrorCode, FeatureLevel, GroupName, InstanceId, MemberId};
+use tidelog_types::{ErrorCode, GroupName, InstanceId, MemberId};
 use tokio::time::{sleep, timeout};
 
 use super::truncate;
@@ -44,12 +44,7 @@ impl<'a> LocalGroup<'a> {
         session.authorize(operation, Resource::Group(id))?;
         let name = group_name(id)?;
         let cluster = session.core.cluster()?;
-        // Kafka groups need a minimum feature level. If the level looks too low, this broker's
-        // metadata may just be stale after a restart, so return `NOT_COORDINATOR`. The client then
-        // sends FindCoordinator, which refreshes the metadata and fails if the level really is too
-        // low.
-        let serves =
-            cluster.machine().feature_level() >= FeatureLevel::KAFKA && !session.core.is_stopping();
+        let serves = !session.core.is_stopping();
         let led = cluster.coordinator_of(&name).and_then(|id| cluster.led_coordinator(id));
         let led = led.filter(|_| serves).ok_or_else(|| not_coordinator(&cluster, &name))?;
         Ok(Self { session, led, name })

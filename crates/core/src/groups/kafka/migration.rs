@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use tidelog_state::group::consumer_protocol::{PROTOCOL_TYPE, encode_assignment};
 use tidelog_state::group::{Assignor, ClassicConsumer, ClassicSettings, Group, Join, KafkaCommand};
-use tidelog_types::{ErrorCode, FeatureLevel, InstanceId, MemberId};
+use tidelog_types::{ErrorCode, InstanceId, MemberId};
 use tracing::info;
 
 use super::classic::{other_protocol, start_new_partitions};
@@ -22,17 +22,6 @@ use crate::groups::heartbeat::prepare_join;
 /// The leader that a mixed group reports to its classic members. No classic member has this id,
 /// because the coordinator ends theirs with a UUID.
 const NO_LEADER: &str = "coordinator";
-
-/// Whether the cluster's feature level allows mixed groups.
-pub(super) async fn is_enabled(group: &LocalGroup<'_>) -> Result<bool, Error> {
-    let cluster = &group.led.cluster;
-    let is_enabled = || cluster.machine().feature_level() >= FeatureLevel::PRIORITIES;
-    if !is_enabled() {
-        // A refusal stops the consumer, so it must not be based on stale metadata.
-        cluster.refresh().await?;
-    }
-    Ok(is_enabled())
-}
 
 /// Whether the group has members, and the coordinator assigns their partitions.
 pub(super) fn is_server_assigned(group: Option<&Group>) -> bool {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use tidelog_proto::v1::RejoinedTopic;
 use tidelog_state::metadata::{ConfigScope, MirrorChange, MirrorSettings, Section};
+use tidelog_types::TopicId;
 use tidelog_types::inventory::{Kind, Path};
-use tidelog_types::{FeatureLevel, TopicId};
 use tracing::info;
 
 use super::divergence::{Pair, Verdict};
@@ -86,13 +86,8 @@ impl Adoption {
             self.warnings.push(format!("topic {name} lacks old records that were deleted only here: delete the topic here to copy them again"));
         }
         let Some(ends) = pair.own_records() else { return Ok(()) };
-        if ledger::is_replicated(&link.cluster) {
-            self.set(Section::OwnRecords, pair.id, &ends);
-            self.warnings.push(own_records_note(&link.name, name));
-        } else {
-            self.settings.has_own_retention = true;
-            self.warnings.push(format!("topic {name} has records that only this cluster has, so the mirror gets --own-retention"));
-        }
+        self.set(Section::OwnRecords, pair.id, &ends);
+        self.warnings.push(own_records_note(&link.name, name));
         Ok(())
     }
 
@@ -112,10 +107,6 @@ impl Adoption {
             }
         }));
         self.set(Section::OwnConfigs, topic, &own);
-        if !ledger::is_replicated(&link.cluster) && !own.is_empty() {
-            self.warnings
-                .push(format!("a new copy of topic {topic} can lack these configs: {own:?}"));
-        }
     }
 
     /// Lets the new copy of a refused topic start from the records that match.
@@ -126,9 +117,7 @@ impl Adoption {
             ends: pair.shared_ends(),
             since: apart_ms.map(|ms| link.core.now().0 - ms),
         };
-        if link.cluster.machine().feature_level() >= FeatureLevel::REPORTS {
-            self.set(Section::Seeds, pair.id, &seed);
-        }
+        self.set(Section::Seeds, pair.id, &seed);
     }
 
     fn set(&mut self, section: Section, key: impl ToString, value: &impl serde::Serialize) {

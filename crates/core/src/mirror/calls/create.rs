@@ -6,14 +6,13 @@ use futures_util::FutureExt;
 use tidelog_proto::v1::{CreateMirrorRequest, CreateMirrorResponse, RejoinedTopic};
 use tidelog_state::metadata::{MirrorChange, MirrorSettings};
 use tidelog_types::inventory::Kind;
-use tidelog_types::{ErrorCode, FeatureLevel, plural};
+use tidelog_types::{ErrorCode, plural};
 use tracing::info;
 
 use super::adoption::Adoption;
 use super::existing::Existing;
 use super::{begin, behavior, names, replacement, settings_from_proto};
 use crate::auth::Operation;
-use crate::cluster::rejected;
 use crate::config::AuthorizationMode;
 use crate::mirror::link::Link;
 use crate::mirror::omissions::Omission;
@@ -43,10 +42,6 @@ pub(crate) async fn create(
         ".*".clone_into(&mut settings.groups);
     }
     check_settings(session, &settings)?;
-    if request.recopy || !settings.excluded_topics.is_empty() {
-        let what = "excluding topics or copying promoted ones again";
-        cluster.machine().require(FeatureLevel::REPORTS, what).map_err(rejected)?;
-    }
     let create = async {
         settings.copies_schemas = match wants_schemas {
             Some(wanted) => wanted,
@@ -78,10 +73,6 @@ pub(crate) async fn create(
 async fn is_restored(session: &Session, name: &str, settings: &MirrorSettings) -> bool {
     let export = async {
         let link = Link::with_settings(&session.core, name, MirrorSettings::default()).await?;
-        link.cluster
-            .machine()
-            .require(FeatureLevel::REPORTS, "a restored source")
-            .map_err(rejected)?;
         link.export(Default::default()).await
     };
     // The preview reports a source that cannot be reached.

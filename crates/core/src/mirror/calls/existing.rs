@@ -9,7 +9,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tidelog_proto::v1::{ExportToMirrorRequest, MirrorPartition, MirrorTopic, OffsetRange};
 use tidelog_state::metadata::{Command, MirrorChange, TopicMode};
 use tidelog_state::partition::WriteMode;
-use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
+use tidelog_types::{ErrorCode, TopicId};
 
 use super::adoption::Adoption;
 use super::divergence::{Pair, Verdict, another_history, compare};
@@ -42,9 +42,7 @@ impl Existing {
         let filter = TopicFilter::new(&link.settings)?;
         let mut found = Self::default();
         let originals = layout.topics.iter().filter(|(_, topic)| !topic.partitions.is_empty());
-        for (name, original) in
-            originals.filter(|_| machine.feature_level() >= FeatureLevel::REPORTS)
-        {
+        for (name, original) in originals {
             let Some(id) = machine.topic_by_name(name).map(|topic| topic.id) else { continue };
             let Some(mode) = machine.mirrors().mode(id) else { continue };
             let TopicMode { mirror, source_id, .. } = mode;

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
 use tidelog_state::metadata::{MirrorChange, MoveReport};
-use tidelog_types::FeatureLevel;
 use tracing::warn;
 
 use super::gap_crossing::move_groups;
 use super::{names, report, select};
-use crate::cluster::{Cluster, rejected};
+use crate::cluster::Cluster;
 use crate::mirror::link::{self, find};
 use crate::mirror::omissions::{self, Omission};
 use crate::mirror::sync::rewinds;
@@ -32,10 +31,6 @@ pub(super) async fn fail_over(
     let name = &request.name;
     let machine = cluster.machine();
     let ids = select(&machine, name, &request.topics)?;
-    if is_rewinding(request) {
-        let what = "a failover that rewinds groups, unless `rewind_groups` is false,";
-        machine.require(FeatureLevel::FAILOVERS, what).map_err(rejected)?;
-    }
     let mirror = find(&machine, name)?;
     let topics = status::survey(core, cluster, "", &ids).await.topics;
     let mut warnings = Vec::from_iter(topics.iter().flat_map(report::losses));
@@ -54,7 +49,7 @@ pub(super) async fn fail_over(
     }
     if !mirror.is_finished {
         omissions::require_consent(
-            &Omission::all(&ledger::read(core, cluster, name)),
+            &Omission::all(&cluster.machine().ledger(name)),
             &request.topics,
         )?;
         link::change(cluster, name, MirrorChange::Promote { topics: ids.clone(), gap }).await?;
@@ -97,7 +92,7 @@ async fn rewind_groups(
     topics: &[MirrorTopic],
     report: &mut MoveReport,
 ) -> Result<Vec<String>, Error> {
-    let safe = rewinds::recorded(&ledger::read(core, cluster, &request.name));
+    let safe = rewinds::recorded(&cluster.machine().ledger(&request.name));
     let ahead =
         rewinds::rewind(core, &safe, topics, request.validate_only || !is_rewinding(request)).await;
     let ahead = ahead.map_err(|error| Error {

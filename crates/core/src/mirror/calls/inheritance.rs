@@ -44,28 +44,18 @@ impl Inheritance {
                     .security
                     .extend(SecurityTables::decode(&exported.copied).map_err(failed)?.to_changes());
             }
-            // An earlier release has no ledger.
-            if !exported.ledger.is_empty() {
-                inheritance
-                    .ledgers
-                    .push(Ledger::decode(&exported.ledger).map_err(failed)?.copies());
-            }
+            inheritance.ledgers.push(Ledger::decode(&exported.ledger).map_err(failed)?.copies());
         }
         Ok(inheritance)
     }
 
     /// Names the users, tokens and ACLs that were deleted here after their last copy.
     pub(super) fn warnings(&self, link: &Link) -> Vec<String> {
-        let fate = if ledger::is_replicated(&link.cluster) {
-            "stays deleted here"
-        } else {
-            "returns, unless you first run `tidelog cluster finalize-upgrade`"
-        };
         let is_access = |change: &&SecurityChange| match change {
             SecurityChange::AddAcl(acl) => acl.permission == tidelog_types::acl::Permission::Allow,
             other => matches!(other, SecurityChange::AddUser(_) | SecurityChange::AddToken(_)),
         };
-        self.split(link).1.iter().filter(is_access).map(|change| format!("{} was deleted here after its last copy, and {fate}: delete it at the source too", describe(change).1)).collect()
+        self.split(link).1.iter().filter(is_access).map(|change| format!("{} was deleted here after its last copy, and stays deleted here: delete it at the source too", describe(change).1)).collect()
     }
 
     /// Creates the mirror, or starts it again.
@@ -75,7 +65,6 @@ impl Inheritance {
         settings: MirrorSettings,
     ) -> Result<(), Error> {
         let known = find(&link.cluster.machine(), &link.name).ok().cloned();
-        let is_replicated = ledger::is_replicated(&link.cluster);
         if known.as_ref().is_some_and(|known| known.is_finished) {
             // The records that only this cluster has are all that still holds from the mirror's last run.
             for section in Section::ALL.iter().filter(|section| **section != Section::OwnRecords) {
@@ -83,9 +72,7 @@ impl Inheritance {
             }
         }
         // The job starts with the mirror, and must not copy a deleted token first.
-        for (index, changes) in
-            self.security.chunks(CHANGES_PER_COMMAND).enumerate().filter(|_| is_replicated)
-        {
+        for (index, changes) in self.security.chunks(CHANGES_PER_COMMAND).enumerate() {
             link.change(MirrorChange::Inherit {
                 source_cluster: settings.source_cluster.clone(),
                 is_first: index == 0,
@@ -96,9 +83,6 @@ impl Inheritance {
         link.change(MirrorChange::Put(settings)).await?;
         if known.is_some_and(|known| known.is_paused) {
             link.change(MirrorChange::Resume).await?;
-        }
-        for changes in self.split(link).0.chunks(CHANGES_PER_COMMAND).filter(|_| !is_replicated) {
-            link.change(MirrorChange::CopySecurity(changes.to_vec())).await?;
         }
         for section in Section::ALL {
             let copies = ledger::added(

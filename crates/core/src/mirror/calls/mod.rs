@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use tidelog_proto::v1::{self, MirrorAction};
 use tidelog_state::metadata::{Machine, MirrorChange, MirrorSettings};
-use tidelog_types::{FeatureLevel, TopicId};
+use tidelog_types::TopicId;
 use tracing::info;
 
 pub(crate) use self::create::create;
@@ -33,7 +33,7 @@ pub(crate) use self::verify::verify;
 use super::link::{self, find};
 use super::{omissions, status};
 use crate::auth::{Operation, Resource};
-use crate::cluster::{Cluster, rejected};
+use crate::cluster::Cluster;
 use crate::security::audit::changes::Change;
 use crate::topics::changes::find_topic;
 use crate::{Error, Session, invalid};
@@ -120,7 +120,6 @@ async fn accept(
     let v1::ChangeMirrorRequest { name, items, .. } = request;
     let machine = cluster.machine();
     find(&machine, name)?;
-    machine.require(FeatureLevel::FAILOVERS, "`mirror accept`").map_err(rejected)?;
     let audit = check_consent(session, name, items)?;
     if !request.validate_only {
         session.audited(audit, omissions::accept(&session.core, cluster, name, items)).await?;
@@ -154,7 +153,6 @@ async fn begin(session: &Session, name: &str) -> Result<Arc<Cluster>, Error> {
     }
     let cluster = session.core.cluster()?;
     cluster.refresh().await?;
-    cluster.machine().require(FeatureLevel::MIRRORING, "a mirror").map_err(rejected)?;
     Ok(cluster)
 }
 

@@ -88,10 +88,7 @@ async fn on_controller(
         Some(gap) => fail_over(core, cluster, request, gap).boxed().await?,
         None => promote_planned(core, cluster, request).boxed().await?,
     };
-    if settings.copies_schemas && !ledger::is_replicated(cluster) {
-        response.warnings.push("no schema ids are skipped before `tidelog cluster finalize-upgrade`, so a new schema can get an id that the source also uses".to_owned());
-    }
-    let left_out = Omission::all(&ledger::read(core, cluster, name))
+    let left_out = Omission::all(&cluster.machine().ledger(name))
         .into_iter()
         .filter(|omission| omission.concerns(&request.topics))
         .chain(Omission::of_settings(&settings));

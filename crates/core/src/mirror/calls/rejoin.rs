@@ -76,7 +76,7 @@ async fn follow(
     let ids = Vec::from_iter(pairing.topics.keys().copied());
     if !validate_only {
         let topics = ids.iter().copied().filter(|id| !link.copies(*id)).collect();
-        propose(cluster, &freezing(&cluster.machine(), topics, &layout.cluster_id)).await?;
+        propose(cluster, &freezing(topics, &layout.cluster_id)).await?;
     }
     let (locals, waiting_for) = status::settle(core, cluster, &ids).await;
     if !waiting_for.is_empty() {

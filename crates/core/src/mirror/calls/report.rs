@@ -32,7 +32,7 @@ pub(super) fn of_topics(
         report.losses.extend(topics.iter().filter_map(lag));
         report.complete_to = complete_to(core, request, topics);
     }
-    let omissions = Omission::all(&ledger::read(core, cluster, &request.name));
+    let omissions = Omission::all(&cluster.machine().ledger(&request.name));
     for omission in omissions.iter().filter(|omission| omission.concerns(&request.topics)) {
         if let Some(topic) = omission.topic_left_behind() {
             report.topics_left_behind.insert(topic.to_owned());

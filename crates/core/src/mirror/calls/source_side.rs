@@ -3,7 +3,7 @@
 use tidelog_proto::v1;
 use tidelog_state::metadata::{Command, Machine, Topic};
 use tidelog_state::partition::WriteMode;
-use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
+use tidelog_types::{ErrorCode, TopicId};
 use tracing::info;
 
 use crate::auth::{Operation, Resource};
@@ -46,7 +46,7 @@ pub(crate) async fn set_topic_mode(
             .collect::<Result<std::collections::BTreeSet<_>, Error>>()?;
         let ids = Vec::from_iter(ids);
         let command = match read_only {
-            true => freezing(&machine, ids.clone(), &promoted_by),
+            true => freezing(ids.clone(), &promoted_by),
             false => Command::SetReadOnly { topics: ids.clone(), is_read_only: false },
         };
         propose(&cluster, &command).await.map(|()| ids)
@@ -63,23 +63,20 @@ pub(crate) async fn set_topic_mode(
 }
 
 /// The command that makes topics read-only, for the cluster `promoted_by` unless that is empty.
-pub(super) fn freezing(machine: &Machine, topics: Vec<TopicId>, promoted_by: &str) -> Command {
-    if promoted_by.is_empty() || machine.feature_level() < FeatureLevel::REPORTS {
+pub(super) fn freezing(topics: Vec<TopicId>, promoted_by: &str) -> Command {
+    if promoted_by.is_empty() {
         return Command::SetReadOnly { topics, is_read_only: true };
     }
     Command::FreezeForPromotion { topics, cluster: one_line(promoted_by) }
 }
 
-/// The topics that are not writable. Below the level `REPORTS`, a read-only topic may be so for the promotion
-/// of the cluster that asks, which must not keep it read-only.
+/// The topics that are not writable.
 fn modes(session: &Session, machine: &Machine) -> Vec<v1::ExportedMode> {
     let mode_of = |topic: &Topic| {
         let mode = machine.mirrors().mode(topic.id)?;
         let copy_of = match mode.mode {
             WriteMode::Mirror => TopicId(mode.source_id).to_string(),
-            WriteMode::ReadOnly if machine.feature_level() >= FeatureLevel::REPORTS => {
-                String::new()
-            }
+            WriteMode::ReadOnly => String::new(),
             _ => return None,
         };
         let promoted_by = mode.promoted_by.clone();

@@ -78,12 +78,7 @@ async fn confirm(core: &Arc<Core>, name: &str, ends: Ends) -> Result<(), Error> 
         let id = partitions[0].0.topic;
         let local = machine.scoped_configs(ConfigScope::Topic(id)).unwrap_or_default();
         let policy = machine.topic_config(id).and_then(|config| config.compaction);
-        let differences = configs::differences(
-            &result.configs,
-            &local,
-            machine.feature_level(),
-            &mut BTreeSet::new(),
-        );
+        let differences = configs::differences(&result.configs, &local, &mut BTreeSet::new());
         let differs = |(name, value): &(String, String)| {
             POLICY.contains(&name.as_str())
                 && local.iter().any(|config| config.spec.name() == name && config.value() != *value)

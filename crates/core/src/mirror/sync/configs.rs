@@ -9,7 +9,6 @@ use tidelog_kafka::messages::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult as SourceConfig, DescribeConfigsResult,
 };
 use tidelog_state::metadata::ScopedConfig;
-use tidelog_types::FeatureLevel;
 use tidelog_types::inventory::{Kind, Path};
 
 use crate::Error;
@@ -71,7 +70,6 @@ pub(super) fn may_remove_more(local: &[ScopedConfig], name: &str, value: &str) -
 pub(in crate::mirror) fn differences(
     source: &[SourceConfig],
     local: &[ScopedConfig],
-    level: FeatureLevel,
     lacking: &mut BTreeSet<String>,
 ) -> Vec<(String, String)> {
     let mut changes = Vec::new();
@@ -87,7 +85,7 @@ pub(in crate::mirror) fn differences(
             local.iter().find(|config| config.spec.name() == name && config.spec.has_effect());
         let Some(text) = value else { continue };
         let spelled = |known: &ScopedConfig| {
-            Some(known.spec.from_kafka(text, level)).filter(|value| known.spec.accepts(value))
+            Some(known.spec.from_kafka(text)).filter(|value| known.spec.accepts(value))
         };
         match known.map(|known| (known, spelled(known))) {
             Some((known, Some(value)))
@@ -137,7 +135,7 @@ mod tests {
                 ..Default::default()
             };
             let mut lacking = BTreeSet::new();
-            let changes = differences(&[source], &local, FeatureLevel::KAFKA_CONFIGS, &mut lacking);
+            let changes = differences(&[source], &local, &mut lacking);
             let found =
                 (changes.first().map(|(_, value)| &**value), lacking.first().map(|name| &**name));
             assert_eq!(found, (set, lacks), "{name}={value} from {config_source}");

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
 use tidelog_state::metadata::{QueueChange, RouteId, Section};
-use tidelog_types::FeatureLevel;
 use tidelog_types::inventory::Kind;
 
 use super::Run;
@@ -81,10 +80,6 @@ impl Exchanges<'_> {
     }
 
     fn add(&mut self, mut declared: Declared) {
-        if self.run.link.cluster.machine().feature_level() < FeatureLevel::ROUTES {
-            declared.exchange.alternate_user = None;
-            declared.bindings.values_mut().for_each(|user| *user = None);
-        }
         let bindings = std::mem::take(&mut declared.bindings);
         self.wanted.entry(declared.name.clone()).or_insert(declared).bindings.extend(bindings);
     }

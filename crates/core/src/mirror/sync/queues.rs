@@ -143,9 +143,6 @@ async fn read_queue(link: &Link, queue: &ExportedQueue) -> Result<Option<SourceQ
     }
     let mut definition = Definition::parse(name_of(queue.queue.clone()), topic.id, &json)?;
     definition.queue.is_guest = queue.is_guest;
-    if machine.feature_level() < FeatureLevel::ROUTES {
-        definition.queue.awaited_queues.clear();
-    }
     Ok(Some(SourceQueue { id: queue.id, topic: queue.topic.clone(), definition, checkpoints }))
 }
 
@@ -172,9 +169,7 @@ async fn follow_deletions(run: &Run<'_>, source: &SourceQueues, logs: &Logs) -> 
                 .on_topic(topic.id)
                 .filter(|queue| !listed.contains(&queue.name) && queue.owner.is_none()),
         ) {
-            if run.ledger.has(Section::Queues, &key(&queue.name))
-                && (!queue.owns_topic || ledger::is_replicated(&run.link.cluster))
-            {
+            if run.ledger.has(Section::Queues, &key(&queue.name)) {
                 scope
                     .apply(
                         format!("the deletion of queue {}", queue.name),
@@ -288,8 +283,7 @@ fn report_missing_targets(run: &Run<'_>, source: &SourceQueues) -> Result<(), Er
 async fn mark_used_topics(run: &Run<'_>, source: &SourceQueues) {
     let link = run.link;
     let machine = link.cluster.machine();
-    let Some(topology) = source.topology.as_ref().filter(|_| ledger::is_replicated(&link.cluster))
-    else {
+    let Some(topology) = source.topology.as_ref() else {
         return;
     };
     for name in &topology.used_topics {

@@ -44,7 +44,7 @@ impl Memory {
         horizon: Horizon,
         logs: &Logs,
     ) -> Result<(), Error> {
-        if run.pass == Pass::Compare || !ledger::is_replicated(&run.link.cluster) {
+        if run.pass == Pass::Compare {
             return Ok(());
         }
         let is_due = self.paused_until <= Some(Instant::now());

@@ -139,10 +139,7 @@ async fn read(
 
 async fn reserve_ids(run: &Run<'_>, last: u32) -> Result<(), Error> {
     let link = run.link;
-    if run.pass != Pass::Compare
-        && ledger::is_replicated(&link.cluster)
-        && last > link.ledger().last_schema_id()
-    {
+    if run.pass != Pass::Compare && last > link.ledger().last_schema_id() {
         link.change(MirrorChange::ReserveSchemaIds(last)).await?;
     }
     Ok(())

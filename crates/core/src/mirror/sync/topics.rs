@@ -117,10 +117,7 @@ pub(in crate::mirror) async fn plan(run: &Run<'_>, layout: &Layout) -> Result<Se
             continue;
         };
         match result.error_code {
-            code::NONE => {
-                topic.configs =
-                    differences(&result.configs, &local, machine.feature_level(), &mut lacking)
-            }
+            code::NONE => topic.configs = differences(&result.configs, &local, &mut lacking),
             // The same broker has just listed the topic, so it was deleted since.
             code::UNKNOWN_TOPIC_OR_PARTITION => continue,
             code::TOPIC_AUTHORIZATION_FAILED => {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use tidelog_state::metadata::Section;
 use tidelog_types::inventory::Kind;
+use tidelog_types::plural;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{FeatureLevel, plural};
 
 use super::selection::Selection;
 use super::{Job, Run};
@@ -28,15 +28,6 @@ pub(super) async fn copy(run: &Run<'_>, selection: &Selection) -> Result<(), Err
             first.name
         )
     });
-    if machine.feature_level() < FeatureLevel::REPORTS {
-        for (topic, _) in read_only {
-            run.about(Kind::WriteModes).of_topic(topic.name.as_str()).note(format_args!(
-                "topic {} is read-only at the source, but becomes writable here unless you first run `tidelog cluster finalize-upgrade`",
-                topic.name
-            ));
-        }
-        return Ok(());
-    }
     let ids = BTreeSet::from_iter(read_only.iter().map(|(topic, _)| topic.id.to_string()));
     let stale = ledger::removed(&run.ledger, Section::ReadOnly, |id| !ids.contains(id));
     run.record(Section::ReadOnly, [stale, ledger::added(ids)].concat()).await

@@ -8,14 +8,13 @@ use tidelog_proto::v1;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_state::metadata::{AWAITED_QUEUES_MAX, Machine, QueueChange, QueueTables};
 use tidelog_state::queue::{Delegator, ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
-use tidelog_types::{ErrorCode, FeatureLevel};
+use tidelog_types::ErrorCode;
 
 use super::native::{name_of, open};
 use super::route_users::{Maker, may_see_user};
 use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, NewQueue, QueueHandle};
 use crate::auth::{self, Resource};
-use crate::cluster::rejected;
 use crate::queues::{
     Binding, DeadLetterTarget, Destination, Exchange, QualifiedName, Queue, QueueId, QueueSettings,
     Start, exchange_resource,
@@ -29,7 +28,6 @@ pub(crate) async fn export(
     request: v1::ExportQueueRequest,
 ) -> Result<v1::ExportQueueResponse, Error> {
     let handle = open(session, request.queue, Access::Describe).await?;
-    require_level(session)?;
     let queue = handle.queue();
     if queue.owner.is_some() {
         return Ok(v1::ExportQueueResponse::default());
@@ -52,7 +50,7 @@ pub(crate) async fn export(
     if !may_see_user(session, handle.topic()) {
         saved.forget_users();
     }
-    if request.with_routes && machine.feature_level() >= FeatureLevel::ROUTES {
+    if request.with_routes {
         saved.dead_letter_queues = dead_letter_queues(session, &machine, queue);
     } else {
         saved.exchanges.iter_mut().for_each(SavedExchange::forget_users);
@@ -79,7 +77,6 @@ pub(crate) async fn import(
     let queues = session.queues();
     queues.authorize(Access::Work, &new.topic, new.group.as_str(), false)?;
     session.core.cluster()?.find_fresh(&new.topic, request.partition, "").await?;
-    require_level(session)?;
     new.maker = restored_user(session, saved.delegator())?;
     let handle = declare_on_topic(session, &new, &saved).await?;
     if !checkpoint.lanes.is_empty() && !handle.queue().settings.has_same_lanes(&new.settings) {
@@ -153,11 +150,6 @@ async fn declare_on_topic(
         return Err(Error::new(ErrorCode::DuplicateResource, message));
     }
     Ok(handle)
-}
-
-fn require_level(session: &Session) -> Result<(), Error> {
-    let machine = session.core.cluster()?.machine();
-    machine.require(FeatureLevel::PROTECTION, "QueueBackupService").map_err(rejected)
 }
 
 pub(super) fn check_checkpoint(

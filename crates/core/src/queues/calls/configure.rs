@@ -74,11 +74,11 @@ impl Queues {
     ) -> Result<QueueChange, Error> {
         let level = self.session.core.cluster()?.machine().feature_level();
         let is_redirected = after.dead_letter != queue.settings.dead_letter;
-        let delegator = if is_redirected { self.delegator(maker, &after)? } else { None };
+        let delegator = if is_redirected { self.delegator(maker, &after) } else { None };
         Ok(if level >= FeatureLevel::SAFE_DEFAULTS {
             let before = queue.settings.clone();
             QueueChange::Amend(queue.id, Box::new(Amendment { before, after, delegator }))
-        } else if is_redirected && level >= FeatureLevel::PROTECTION {
+        } else if is_redirected {
             QueueChange::Redirect(queue.id, Box::new(after), delegator)
         } else {
             QueueChange::Configure(queue.id, Box::new(after))

@@ -6,7 +6,7 @@ use tidelog_state::metadata::{Machine, NewQueueTopic, QUEUE_TOPIC_RETENTION, Que
 use tidelog_state::queue::Delegator;
 use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_types::user::QuotaKey;
-use tidelog_types::{ErrorCode, FeatureLevel, GroupName, TopicId};
+use tidelog_types::{ErrorCode, GroupName, TopicId};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -157,11 +157,9 @@ impl Queues {
         let mut queue = Queue::new(new.name.clone(), topic, new.group.clone());
         (queue.start, queue.settings) = (new.start, new.settings.clone());
         queue.owner = self.connection.as_ref().filter(|_| new.is_exclusive).map(|it| it.owner);
-        queue.delegator = self.delegator(&new.maker, &new.settings)?;
-        if machine.feature_level() >= FeatureLevel::ROUTES {
-            queue.awaited_queues.clone_from(&new.awaited_queues);
-        }
-        if new_topic.is_none() && machine.feature_level() >= FeatureLevel::PROTECTION {
+        queue.delegator = self.delegator(&new.maker, &new.settings);
+        queue.awaited_queues.clone_from(&new.awaited_queues);
+        if new_topic.is_none() {
             self.adopt_topic(&machine, new, &mut queue)?;
         }
         if new_topic.is_none() && new.settings.ordered && !new.is_restored {
@@ -247,13 +245,8 @@ impl Queues {
     }
 
     /// The user on whose behalf a queue with these settings writes its dead letters.
-    pub(super) fn delegator(
-        &self,
-        maker: &Maker,
-        settings: &QueueSettings,
-    ) -> Result<Option<Delegator>, Error> {
-        let user = self.route_user(maker, FeatureLevel::PROTECTION)?;
-        Ok(user.filter(|_| settings.dead_letter != DeadLetterTarget::Discard))
+    pub(super) fn delegator(&self, maker: &Maker, settings: &QueueSettings) -> Option<Delegator> {
+        self.route_user(maker).filter(|_| settings.dead_letter != DeadLetterTarget::Discard)
     }
 
     async fn new_topic(
@@ -273,7 +266,7 @@ impl Queues {
         topic.configs.extend(retention);
         topic.configs.push(("max.message.bytes".to_owned(), new.batch_bytes_max.to_string()));
         let spreads_keys = new.settings.ordered && new.partitions > Some(1);
-        if spreads_keys && cluster.machine().feature_level() >= FeatureLevel::PROTECTION {
+        if spreads_keys {
             topic.configs.extend([(KEY_HASH_CONFIG.to_owned(), "murmur2".to_owned())]);
         }
         (topic.rotation, topic.unreachable) = (

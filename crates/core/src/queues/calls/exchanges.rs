@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1::Record;
 use tidelog_state::metadata::{QueueChange, RouteRef};
-use tidelog_types::{ErrorCode, FeatureLevel};
+use tidelog_types::ErrorCode;
 
 use super::declare::check_name;
 use super::route_users::Maker;
@@ -55,8 +55,7 @@ impl Queues {
             if let Some(alternate) = &new.alternate {
                 self.authorize_route(&Ends::between_exchanges(name, alternate))?;
             }
-            new.alternate_user =
-                self.route_user(&maker, FeatureLevel::ROUTES)?.filter(|_| new.alternate.is_some());
+            new.alternate_user = self.route_user(&maker).filter(|_| new.alternate.is_some());
             let audit = Change::new("CreateExchange", "Exchange", name, format!("{:?}", new.kind));
             self.change(QueueChange::CreateExchange(name.clone(), new), audit).await?;
             self.find_exchange(name).await?.ok_or_else(|| no_exchange(name))
@@ -89,7 +88,7 @@ impl Queues {
         Box::pin(async move {
             let audit = self.check_binding("Bind", source, &binding)?;
             let exchange = self.find_exchange(source).await?.ok_or_else(|| no_exchange(source))?;
-            let user = self.route_user(&maker, FeatureLevel::ROUTES)?;
+            let user = self.route_user(&maker);
             if exchange.bindings.contains(&binding) {
                 let route = RouteRef::Binding(source, &exchange, &binding);
                 let machine = self.session.core.cluster()?.machine();

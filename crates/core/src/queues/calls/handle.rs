@@ -11,7 +11,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::queue::{DELAY_MAX, LEASE_MAX, RECORDS_PER_CALL_MAX};
 use tidelog_types::user::QuotaKey;
-use tidelog_types::{ErrorCode, FeatureLevel, TopicName};
+use tidelog_types::{ErrorCode, TopicName};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -93,11 +93,10 @@ impl QueueHandle {
     }
 
     /// Whether a claim about a record's sender counts only with the header `tidelog-verified-user`.
-    /// Without ACLs, any client may use any name. Below the feature level, no record has the header.
+    /// Without ACLs, any client may use any name.
     #[must_use]
     pub fn verifies_senders(&self) -> bool {
         self.target.core.authorization() != AuthorizationMode::Off
-            && self.target.cluster.machine().feature_level() >= FeatureLevel::PROTECTION
     }
 
     /// Leases records, all from one partition. The result is empty if the wait has ended.
@@ -276,7 +275,7 @@ impl QueueHandle {
     pub(super) fn accept_routed(&self, mut record: Record) -> Result<Record, Error> {
         let machine = self.target.cluster.machine();
         incoming::check_size(&machine, self.queue(), &record)?;
-        incoming::accept_headers(&self.queues.session, &machine, &mut record).map(|()| record)
+        incoming::accept_headers(&self.queues.session, &mut record).map(|()| record)
     }
 
     /// Checks only the headers. A redrive uses this, because a dead letter may be larger than a new
@@ -285,8 +284,7 @@ impl QueueHandle {
         if self.verifies_senders() && has_routing_keys(&record) {
             set_header(&mut record, UNVERIFIED, "true");
         }
-        let machine = self.target.cluster.machine();
-        incoming::accept_headers(&self.queues.session, &machine, &mut record).map(|()| record)
+        incoming::accept_headers(&self.queues.session, &mut record).map(|()| record)
     }
 
     /// Queues the record that `accept` returns, which runs only with a permit. The result reports

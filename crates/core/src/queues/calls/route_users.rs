@@ -7,8 +7,8 @@ use prost::Message;
 use tidelog_proto::v1::{self, RouteKind};
 use tidelog_state::metadata::{Machine, QueueChange, RouteId, RouteRef};
 use tidelog_state::queue::Delegator;
+use tidelog_types::ErrorCode;
 use tidelog_types::acl::validate_principal;
-use tidelog_types::{ErrorCode, FeatureLevel};
 
 use super::Queues;
 use super::native::{name_of, name_to_proto};
@@ -79,18 +79,12 @@ impl Maker {
 }
 
 impl Queues {
-    /// The user to record, which needs the feature level `level`. Below it, a client's change that names a user
-    /// is refused, but a mirror keeps copying.
-    pub(super) fn route_user(
-        &self,
-        maker: &Maker,
-        level: FeatureLevel,
-    ) -> Result<Option<Delegator>, Error> {
-        let is_recorded = self.session.core.cluster()?.machine().feature_level() >= level;
-        Ok(match maker {
-            Maker::Caller => self.session.as_delegator().filter(|_| is_recorded),
-            Maker::Named(user) => user.clone().filter(|_| is_recorded || !self.session.is_broker()),
-        })
+    /// The user to record for a route that `maker` creates.
+    pub(super) fn route_user(&self, maker: &Maker) -> Option<Delegator> {
+        match maker {
+            Maker::Caller => self.session.as_delegator(),
+            Maker::Named(user) => user.clone(),
+        }
     }
 
     /// The caller needs a new route's rights itself, even if it names another user for the route.
@@ -116,14 +110,7 @@ impl Queues {
         let detail = format!("user={name:?} for {}", describe(&machine, found));
         let kind = if matches!(found, RouteRef::DeadLetters(_)) { "Queue" } else { "Exchange" };
         let audit = Change::new("SetRouteUser", kind, found.source(), detail);
-        let change = match found {
-            // This form also works before an upgrade is finalized.
-            RouteRef::DeadLetters(queue) if machine.feature_level() < FeatureLevel::ROUTES => {
-                QueueChange::Redirect(queue.id, Box::new(queue.settings.clone()), user)
-            }
-            _ => QueueChange::SetUser(route, user),
-        };
-        self.change(change, audit).await
+        self.change(QueueChange::SetUser(route, user), audit).await
     }
 }
 
@@ -144,12 +131,7 @@ pub(crate) fn resolve(
     request: v1::SetRouteUserRequest,
 ) -> Result<(RouteId, Option<Delegator>), Error> {
     let route = id_of(request.route.unwrap_or_default())?;
-    Ok((
-        route,
-        session
-            .queues()
-            .route_user(&Maker::requested(session, request.user)?, FeatureLevel::FIRST)?,
-    ))
+    Ok((route, session.queues().route_user(&Maker::requested(session, request.user)?)))
 }
 
 pub(crate) async fn list(

@@ -8,7 +8,7 @@ use tidelog_proto::v1::{BoundaryTransaction, QueueBoundary};
 use tidelog_state::queue::Boundary;
 use tidelog_types::batch::BatchKind;
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{FeatureLevel, Offset, ProducerId};
+use tidelog_types::{Offset, ProducerId};
 
 use super::Context;
 use crate::Error;
@@ -34,7 +34,7 @@ impl Context {
             let transactions = self.partition.transactions();
             let end = self.partition.watermarks().progress.high_watermark;
             if std::sync::Arc::ptr_eq(&transactions, &self.partition.transactions()) {
-                let open = transactions.open().iter().filter(|_| self.keeps_whole(queue));
+                let open = transactions.open().iter().filter(|_| queue.settings.read_committed);
                 return Boundary::new(end, open.map(|(producer, open)| (*producer, open.first)));
             }
         }
@@ -51,7 +51,7 @@ impl Context {
         let log_start = self.partition.watermarks().progress.log_start;
         let mut open = BTreeMap::new();
         let restored_end = self.partition.archive().adopted.map(|(end, _)| end).unwrap_or_default();
-        if self.keeps_whole(queue)
+        if queue.settings.read_committed
             && (log_start.next()..at_end.end).contains(&offset)
             && (offset < restored_end
                 || self.partition.has_had_transactions().await.map_err(|err| read_error(&err))?)
@@ -64,13 +64,6 @@ impl Context {
         open.extend(at_end.open.into_iter().filter(|(_, first)| *first < offset));
         let kept = open.into_iter().map(|(producer, first)| (producer, first.max(log_start)));
         Ok(Boundary::new(offset, kept))
-    }
-
-    /// Whether a queue keeps transactions whole. Below the feature level, its boundary would not
-    /// survive a failover, and the records that it had skipped would return.
-    fn keeps_whole(&self, queue: &Queue) -> bool {
-        queue.settings.read_committed
-            && self.cluster.machine().feature_level() >= FeatureLevel::PROTECTION
     }
 
     /// An offset before which no transaction has begun that is still open at `offset`.

@@ -15,7 +15,7 @@ use tidelog_state::queue::{
     Backlog, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Table, TableChange,
 };
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{ErrorCode, FeatureLevel, LogPosition};
+use tidelog_types::{ErrorCode, LogPosition};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -47,8 +47,7 @@ struct Dispatcher {
     removed: Vec<QueueId>,
     /// The last metadata entry that the queues have followed.
     followed: Option<LogPosition>,
-    /// Whether the cluster's feature level allows histories, and whether the log has one yet.
-    may_have_histories: bool,
+    /// Whether the log has a history yet.
     has_histories: bool,
     /// The responses that wait for the end of the round.
     responses: Vec<Response>,
@@ -96,7 +95,6 @@ async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error>
         followed: None,
         unopened: BTreeMap::new(),
         retention_pause: None,
-        may_have_histories: false,
         has_histories,
         responses,
         dead_letters,
@@ -211,7 +209,6 @@ impl Dispatcher {
         {
             return Ok(());
         }
-        self.may_have_histories = machine.feature_level() >= FeatureLevel::PROTECTION;
         for queue in definitions.on_topic(self.cx.partition.group().topic) {
             if !self.queues.contains_key(&queue.id) && !self.unopened.contains_key(&queue.id) {
                 match self.open(Arc::clone(queue)).await {
@@ -287,11 +284,9 @@ impl Dispatcher {
         for queue in self.queues.values_mut() {
             changes.extend(queue.backlog.take_change());
             changes.extend(queue.backlog.take_lanes_change());
-            if self.may_have_histories {
-                changes.extend(queue.backlog.take_history_change(!self.has_histories));
-            }
+            changes.extend(queue.backlog.take_history_change(!self.has_histories));
         }
-        self.has_histories |= self.may_have_histories && !self.queues.is_empty();
+        self.has_histories |= !self.queues.is_empty();
         if !changes.is_empty() {
             let changed = self.cx.partition.change_queues(self.revision, changes).await;
             self.revision += 1;

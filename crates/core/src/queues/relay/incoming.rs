@@ -4,7 +4,7 @@
 use prost::Message;
 use tidelog_proto::v1::Record;
 use tidelog_state::metadata::Machine;
-use tidelog_types::{ErrorCode, FeatureLevel, Timestamp, queue};
+use tidelog_types::{ErrorCode, Timestamp, queue};
 
 use crate::auth::Principal;
 use crate::partition::headers::{header, number_header, remove_header, set_header, text_header};
@@ -28,23 +28,11 @@ pub(crate) fn check_size(machine: &Machine, queue: &Queue, record: &Record) -> R
 }
 
 /// Checks the headers that queues act on, and removes those that only a broker may set.
-pub(crate) fn accept_headers(
-    sender: &Session,
-    machine: &Machine,
-    record: &mut Record,
-) -> Result<(), Error> {
+pub(crate) fn accept_headers(sender: &Session, record: &mut Record) -> Result<(), Error> {
     let now = sender.core.now();
-    if let Some(delay_ms) = delay_ms(record)? {
-        // A client adds its own due time, for brokers that don't know relative delays.
+    if delay_ms(record)?.is_some() {
+        // The Rust client of 0.2.0 also sends a due time by its own clock.
         remove_header(record, queue::DELIVER_AT);
-        if machine.feature_level() < FeatureLevel::PROTECTION {
-            remove_header(record, queue::DELAY);
-            set_header(
-                record,
-                queue::DELIVER_AT,
-                now.0.saturating_add_unsigned(delay_ms).to_string(),
-            );
-        }
     }
     check(record, now)?;
     if header(record, queue::ID).is_some_and(|id| is_made_up(id)) {

@@ -162,7 +162,7 @@ pub(crate) async fn settle_and_lease(
     settlements: &[(Receipt, Action)],
     options: ReceiveOptions,
 ) -> Result<(Vec<SettleOutcome>, Vec<QueueDelivery>), Error> {
-    let operation = settle::operation(target, settlements.iter());
+    let operation = settle::operation(settlements.iter());
     let (options, deadline) = (
         ReceiveOptions { wait: Duration::ZERO, ..options },
         Instant::now() + limits::QUEUE_TIMEOUT,

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{self, PeerSettlement, Receipt, SettleAction, SettleOperation};
-use tidelog_types::FeatureLevel;
 use tidelog_types::queue::{ERROR_BYTES_MAX, RECORDS_PER_CALL_MAX};
 use tokio::time::Instant;
 
@@ -30,7 +29,7 @@ pub(crate) async fn settle(
     let calls = by_partition.into_iter().map(|(partition, indexes)| async move {
         let (target, mut results) = (queue.with_partition(partition), Vec::new());
         for chunk in indexes.chunks(RECORDS_PER_CALL_MAX) {
-            let operation = operation(&target, chunk.iter().map(|index| &settlements[*index]));
+            let operation = operation(chunk.iter().map(|index| &settlements[*index]));
             let response = target.call_until(operation, deadline).await;
             results.extend(chunk.iter().enumerate().map(|(position, index)| {
                 let outcome =
@@ -45,18 +44,12 @@ pub(crate) async fn settle(
 }
 
 /// The operation that applies the settlements of one partition.
-pub(super) fn operation<'a>(
-    target: &Target,
-    settlements: impl Iterator<Item = &'a (Receipt, Action)>,
-) -> Operation {
-    let level = target.cluster.machine().feature_level();
-    let settlements = settlements.map(|settlement| to_peer(settlement, level)).collect();
-    Operation::Settle(SettleOperation { settlements })
+pub(super) fn operation<'a>(settlements: impl Iterator<Item = &'a (Receipt, Action)>) -> Operation {
+    Operation::Settle(SettleOperation { settlements: settlements.map(to_peer).collect() })
 }
 
-fn to_peer((receipt, action): &(Receipt, Action), level: FeatureLevel) -> PeerSettlement {
-    // An older leader would return the record on an unknown action, so it gets a renewal.
-    let reclaims = matches!(action, Action::Reclaim { .. }) && level >= FeatureLevel::PRIORITIES;
+fn to_peer((receipt, action): &(Receipt, Action)) -> PeerSettlement {
+    let reclaims = matches!(action, Action::Reclaim { .. });
     let (action, time_ms, error) = match action {
         Action::Ack => (SettleAction::Ack, None, ""),
         Action::Retry { delay_ms, error } => (SettleAction::Retry, *delay_ms, error.as_str()),

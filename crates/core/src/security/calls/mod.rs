@@ -50,9 +50,7 @@ impl Session {
         }
         let cluster = self.core.cluster()?;
         cluster.catch_up(Instant::now() + limits::ADMIN_TIMEOUT_DEFAULT).await?;
-        let machine = cluster.machine();
-        machine.permits(&Command::ChangeSecurity { changes: Vec::new() }).map_err(rejected)?;
-        Ok(Arc::clone(machine.security()))
+        Ok(Arc::clone(cluster.machine().security()))
     }
 
     /// Checks that `changes` would be accepted. The metadata log also stores rejected commands, so

@@ -8,10 +8,9 @@ use tidelog_proto::v1::{CheckRemoteRequest, CheckRemoteResponse};
 use tidelog_raft::Partition;
 use tidelog_remote::ObjectKind;
 use tidelog_state::archive::{Damage, ObjectId, Row};
-use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId};
 
 use super::{ask_leader, begin, busy, store_failed, to_leader};
-use crate::cluster::rejected;
 use crate::partition::led_partition;
 use crate::security::audit::changes::Change;
 use crate::tiering::integrity::{Verdict, known_damage};
@@ -44,12 +43,6 @@ pub(crate) async fn check(
     request: CheckRemoteRequest,
 ) -> Result<CheckRemoteResponse, Error> {
     let cx = &begin(session).await?;
-    if request.accept_loss {
-        cx.cluster
-            .machine()
-            .require(FeatureLevel::REPORTS, "accepting a loss")
-            .map_err(rejected)?;
-    }
     let call = to_leader(session, cx, &request.topic, request.partition)?;
     let change = (request.repair && request.offset == 0).then(|| {
         Change::topic(

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId};
+use tidelog_types::{ErrorCode, RaftGroupId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -24,7 +24,6 @@ use super::leader::Job;
 use super::store::Context;
 use super::worker::Shared;
 use crate::auth::{Operation, Resource};
-use crate::cluster::rejected;
 use crate::cluster::route::{LeaderCall, Policy, Repeat, is_temporary};
 
 use crate::{Error, Session, invalid};
@@ -45,7 +44,6 @@ async fn begin(session: &Session) -> Result<Context, Error> {
     session.authorize(Operation::Alter, Resource::Cluster)?;
     let cluster = session.core.cluster()?;
     cluster.refresh().await?;
-    cluster.machine().require(FeatureLevel::TIERING, "tiered storage").map_err(rejected)?;
     let missing = || {
         format!("broker {} has no object store: set remote.url on all brokers", cluster.me.broker)
     };

@@ -8,7 +8,7 @@ use tidelog_remote::Folder;
 use tidelog_state::metadata::{ClusterId, Command, Custody, Machine, RestorePlan, TieringChange};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::inventory::Path;
-use tidelog_types::{ErrorCode, FeatureLevel, Timestamp, TopicId};
+use tidelog_types::{ErrorCode, Timestamp, TopicId};
 use tracing::info;
 
 use super::{begin, store_failed};
@@ -142,7 +142,7 @@ pub(crate) async fn restore_topic(
         refuse_losses(&losses, request.accept_loss)?;
         let mut plan = plan(&topics, request.keep_expired, request.accept_loss);
         plan.report = Some(report.clone());
-        let change = planned(cx, plan, change)?;
+        let change = TieringChange::Planned(Box::new(plan), Box::new(change));
         let audit = Change::topic("RestoreTopic", name, format_args!("from={}", deleted.name));
         session.audited([audit], propose(&cx.cluster, change)).await?;
         info!(topic = name, from = %id, ?losses, "started to restore a topic");
@@ -183,26 +183,6 @@ fn plan(topics: &[TopicPreview], keeps_expired: bool, accepts_loss: bool) -> Res
             .extend((keeps_expired && topic.summary.expiring_bytes > 0).then_some(topic.id));
     }
     plan
-}
-
-fn planned(
-    cx: &Context,
-    mut plan: RestorePlan,
-    change: TieringChange,
-) -> Result<TieringChange, Error> {
-    if !move_reports::are_stored(&cx.cluster.machine()) {
-        plan.accepts_loss.clear();
-        plan.report = None;
-    }
-    match cx
-        .cluster
-        .machine()
-        .require(FeatureLevel::BACKUPS, "keeping expired records or rewinding groups")
-    {
-        Ok(()) => Ok(TieringChange::Planned(Box::new(plan), Box::new(change))),
-        Err(_) if plan.read_only.is_empty() && plan.rewind_to.is_none() => Ok(change),
-        Err(rejection) => Err(rejected(rejection)),
-    }
 }
 
 fn offset_gap(wanted: Option<u64>) -> Result<u64, Error> {
@@ -305,19 +285,9 @@ async fn start(cx: &Context, backup: &Machine, gap: u64, plan: RestorePlan) -> R
     for (part, position) in backup.encode().chunks(PART_BYTES).zip(0..) {
         propose(&cx.cluster, TieringChange::Stage { token, position, part: part.into() }).await?;
     }
-    propose(
-        &cx.cluster,
-        planned(
-            cx,
-            plan,
-            TieringChange::RestoreCluster {
-                token,
-                gap,
-                unreachable: cx.cluster.unsuitable_brokers(None),
-            },
-        )?,
-    )
-    .await
+    let unreachable = cx.cluster.unsuitable_brokers(None);
+    let change = TieringChange::RestoreCluster { token, gap, unreachable };
+    propose(&cx.cluster, TieringChange::Planned(Box::new(plan), Box::new(change))).await
 }
 
 /// Of two clusters that write their markers at once, at least one sees the other's and stops.

@@ -75,7 +75,7 @@ impl Leader<'_> {
         }
         // If this cluster is lost too before its first upload, the next one must skip its offsets as well.
         let mut uploaded = backup.clone();
-        uploaded.provenance = self.provenance(complete_to);
+        uploaded.provenance = Some(self.provenance(complete_to));
         let gap = machine.mirrors().mode(group.topic).map_or(0, |mode| mode.gap(group.partition.0));
         uploaded.high_watermark = backup.high_watermark.max(manifest.end()).plus(gap);
 

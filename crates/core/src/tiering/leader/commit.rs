@@ -94,7 +94,7 @@ impl Leader<'_> {
             backup.high_watermark = progress.high_watermark;
             backup.gaps = self.partition.write_state().gaps;
             backup.queues = Arc::unwrap_or_clone(progress.queues);
-            backup.provenance = self.provenance(self.complete_to(&manifest).await);
+            backup.provenance = Some(self.provenance(self.complete_to(&manifest).await));
             let archive = self.put_manifest(&mut manifest, &backup).await?;
             self.replicate(ArchiveCommand::new(self.term, archive)).await?;
             self.remote().keep_manifest(
@@ -150,12 +150,12 @@ impl Leader<'_> {
             .unwrap_or(manifest.extent().last_append)
     }
 
-    pub(super) fn provenance(&self, complete_to: Timestamp) -> Option<Provenance> {
-        let mut provenance = Provenance::default();
-        provenance.base_revision = self.partition.archive().revision;
-        provenance.complete_to = complete_to;
-        provenance.caught_up = self.partition.write_state().source.caught_up;
-        self.cx.uses_claims().then_some(provenance)
+    pub(super) fn provenance(&self, complete_to: Timestamp) -> Provenance {
+        Provenance {
+            base_revision: self.partition.archive().revision,
+            complete_to,
+            caught_up: self.partition.write_state().source.caught_up,
+        }
     }
 
     /// Uploads a manifest, and returns the state that names it.

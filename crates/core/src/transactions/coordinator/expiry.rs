@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_state::transaction::{Phase, Table};
 use tidelog_types::transaction::TransactionNumber;
-use tidelog_types::{FeatureLevel, TransactionalId, canary};
+use tidelog_types::{TransactionalId, canary};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -33,9 +33,7 @@ type FirstSeen = BTreeMap<TransactionalId, (TransactionNumber, Instant)>;
 /// Maintains the transactions of all coordinators that this broker leads, until the broker stops.
 pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut metadata = cluster.machine_changes();
-    let enabled = metadata.wait_for(|machine| {
-        machine.feature_level() >= FeatureLevel::TRANSACTIONS && coordinators(machine) > 0
-    });
+    let enabled = metadata.wait_for(|machine| coordinators(machine) > 0);
     // An error means that the metadata replica has stopped.
     if enabled.await.is_err() {
         return;

@@ -10,7 +10,7 @@ use tidelog_state::transaction::{
     Command, Outcome, Participant, Phase, Protocol, Table, Transaction,
 };
 use tidelog_types::transaction::{ProducerIdentity, TransactionNumber, TransactionResult};
-use tidelog_types::{ErrorCode, FeatureLevel, ProducerId, TransactionalId};
+use tidelog_types::{ErrorCode, ProducerId, TransactionalId};
 use tokio::time::timeout;
 
 use crate::cluster::{Cluster, rejected};
@@ -32,8 +32,7 @@ impl LocalTransaction {
     /// Fails with `NOT_COORDINATOR` unless this broker leads the id's coordinator.
     pub(crate) fn open(core: &Arc<Core>, id: &TransactionalId) -> Result<Self, Error> {
         let cluster = core.cluster()?;
-        let serves =
-            cluster.machine().feature_level() >= FeatureLevel::TRANSACTIONS && !core.is_stopping();
+        let serves = !core.is_stopping();
         let led = cluster.coordinator_for(id.as_str()).and_then(|it| cluster.led_coordinator(it));
         let led = led.filter(|_| serves).ok_or_else(|| not_coordinator(&cluster, id))?;
         Ok(Self { core: Arc::clone(core), led, id: id.clone() })

@@ -139,10 +139,8 @@ impl Machine {
                 tables.set_unpromoted(name, WriteMode::Mirror, now);
             }
             MirrorChange::Delete => {
-                if let Some(mirror) = tables
-                    .mirrors
-                    .get(name)
-                    .filter(|_| self.feature_level >= FeatureLevel::FAILOVERS)
+                if let Some(mirror) =
+                    tables.mirrors.get(name).filter(|_| self.keeps_mirror_ledgers())
                 {
                     let ledger = ledgers.by_mirror.remove(name).unwrap_or_default().copies();
                     ledgers.put_handoff(Handoff {

@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidelog_types::FeatureLevel;
-
 use super::Mirror;
 use crate::metadata::Machine;
 
@@ -15,7 +13,7 @@ impl Machine {
     /// Skips the ids that the sources of the unfinished mirrors may have used, or may still use.
     pub(in crate::metadata) fn avoid_source_schema_ids(&mut self) {
         let last = self.schema_mirrors().map(|(name, _)| self.ledger(name).last_schema_id()).max();
-        if let Some(last) = last.filter(|_| self.feature_level >= FeatureLevel::FAILOVERS) {
+        if let Some(last) = last.filter(|_| self.keeps_mirror_ledgers()) {
             self.skip_schema_ids_to(last.saturating_add(SCHEMA_ID_GAP));
         }
     }
@@ -24,7 +22,7 @@ impl Machine {
     /// same gap, and then register two schemas under one id. So each takes the ids whose remainder is its
     /// rank among them.
     pub(in crate::metadata) fn avoid_peer_schema_ids(&mut self) {
-        let Some(own) = self.cluster.filter(|_| self.feature_level >= FeatureLevel::REPORTS) else {
+        let Some(own) = self.cluster.filter(|_| self.avoids_ids_of_peers()) else {
             return;
         };
         let own = own.to_string();

@@ -177,7 +177,7 @@ impl Machine {
             self.protect(queue.topic);
         }
         // A queue that is restored from a backup owns its topic again.
-        let is_restored = queue.owns_topic && self.feature_level >= FeatureLevel::PROTECTION;
+        let is_restored = queue.owns_topic && self.protects_queue_topics();
         let placeholder = self.placeholder_for(queue);
         let index = self.applied.expect("a command is being applied").index;
         let queue = Queue {

@@ -167,15 +167,14 @@ impl Machine {
     #[must_use]
     pub fn placeholder_for(&self, new: &Queue) -> Option<QueueId> {
         let placeholder = self.queues.on_topic(new.topic).find(|queue| queue.is_placeholder())?;
-        (self.feature_level >= FeatureLevel::FAILOVERS && is_own(new)).then_some(placeholder.id)
+        (self.keeps_mirror_ledgers() && is_own(new)).then_some(placeholder.id)
     }
 
     /// Sets the config on a topic that was created for a queue, unless it is set.
     pub(super) fn protect(&mut self, topic: TopicId) {
+        let protects = self.protects_queue_topics();
         let Some(topic) = self.topics.get_mut(&topic) else { return };
-        if self.feature_level >= FeatureLevel::PROTECTION
-            && topic.configs.queue_protection().is_none()
-        {
+        if protects && topic.configs.queue_protection().is_none() {
             let change = [(QUEUE_PROTECTION, Some("true"))].into_iter();
             topic.configs.change(Catalog::Kafka, change).expect("the config is valid");
         }

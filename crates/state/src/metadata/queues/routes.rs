@@ -4,7 +4,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use tidelog_types::{FeatureLevel, Timestamp};
+use tidelog_types::Timestamp;
 
 use super::{Binding, Exchange, QueueTables};
 use crate::metadata::Machine;
@@ -142,14 +142,14 @@ impl Machine {
     /// broker has vouched for its batch. That holds for the records of an import or of an earlier release.
     #[must_use]
     pub fn predates_vouching(&self, queue: &Queue, appended: Timestamp) -> bool {
-        self.feature_level < FeatureLevel::ROUTES
+        !self.vouches_for_routes()
             || appended <= queue.created
             || Some(appended) <= self.queues.vouching_since
     }
 
     /// Notes that the queues may now hold records that an earlier release has written.
     pub(in crate::metadata) fn restart_vouching(&mut self, now: Timestamp) {
-        if self.feature_level >= FeatureLevel::ROUTES && !self.queues.is_empty() {
+        if self.vouches_for_routes() && !self.queues.is_empty() {
             self.queues_mut().vouching_since = Some(now);
         }
     }

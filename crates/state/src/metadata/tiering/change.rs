@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Timestamp, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, Timestamp, TopicId};
 
 use super::{DeletedTopic, RestorePlan, TieringTables};
 use crate::archive::{ObjectId, Origin};
@@ -181,7 +181,7 @@ impl Machine {
             origins.extend(self.cluster.map(|cluster| Origin::new(cluster, id)));
         }
         if let Some(topic) = self.topic(id).filter(|_| !origins.is_empty()) {
-            let is_read_only = self.feature_level >= FeatureLevel::BACKUPS
+            let is_read_only = self.records_modes_of_deleted_topics()
                 && self.mirrors.mode(id).is_some_and(|mode| mode.mode != WriteMode::Writable);
             let deleted =
                 Arc::new(DeletedTopic { is_read_only, ..DeletedTopic::of(topic, origins, time) });

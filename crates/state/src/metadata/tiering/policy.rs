@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidelog_types::{FeatureLevel, TopicId};
+use tidelog_types::TopicId;
 
 use crate::metadata::{Machine, Topic, TopicState};
 
@@ -55,7 +55,7 @@ impl Machine {
     pub fn tier_policy(&self, id: TopicId) -> TierPolicy {
         let topic = self.topic(id).filter(|topic| topic.state == TopicState::Live);
         topic
-            .filter(|_| self.feature_level >= FeatureLevel::TIERING)
+            .filter(|_| self.applies_tier_configs())
             .map(|topic| self.configured_policy(topic))
             .unwrap_or_default()
     }

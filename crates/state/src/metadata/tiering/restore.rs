@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tidelog_types::{AUDIT_TOPIC, BrokerId, ErrorCode, FeatureLevel, Timestamp, TopicId};
+use tidelog_types::{AUDIT_TOPIC, BrokerId, ErrorCode, Timestamp, TopicId};
 
 use super::{DeletedTopic, RestorePlan, TieringTables};
 use crate::archive::Origin;
@@ -209,7 +209,7 @@ impl Machine {
             }
         }
         self.take_tables(&backup);
-        if backup.feature_level < FeatureLevel::ROUTES {
+        if !backup.vouches_for_routes() {
             self.restart_vouching(now);
         }
         for topic in backup.live_topics().filter(|topic| !topic.id.is_internal()) {
@@ -236,9 +236,7 @@ impl Machine {
         self.mirrors = Arc::clone(&backup.mirrors);
         Arc::make_mut(&mut self.mirrors).pause_all();
         self.ledgers = Arc::clone(&backup.ledgers);
-        if backup.feature_level < FeatureLevel::FAILOVERS
-            && self.feature_level >= FeatureLevel::FAILOVERS
-        {
+        if !backup.keeps_mirror_ledgers() && self.keeps_mirror_ledgers() {
             self.assume_source_schema_ids();
         }
 

@@ -135,19 +135,12 @@ impl Sequencer {
         self.state
     }
 
-
-
     /// Decides whether to append a validated batch.
     ///
     /// `now` determines which producers are idle enough to evict. It must not run ahead of real
     /// time, even if the clock jumps, or a producer that can still retry could be evicted.
     /// An unknown producer may begin at `start`.
-    pub fn offer(
-        &mut self,
-        batch: &batch::Info,
-        start: FirstSequence,
-        now: Timestamp,
-    ) -> Decision {
+    pub fn offer(&mut self, batch: &batch::Info, start: FirstSequence, now: Timestamp) -> Decision {
         if self.state != State::Running {
             return Decision::Hold;
         }

@@ -2,9 +2,7 @@
 //! file too, so it uses only `tidelog-kafka` and `bytes`.
 
 use bytes::{Buf, Bytes};
-use tidelog_kafka::{
-    ApiKey, Decoded, Frame, Request, decode_request, encode_request,
-};
+use tidelog_kafka::{ApiKey, Decoded, Frame, Request, decode_request, encode_request};
 
 /// The allocation limit: fixed bytes, and bytes per input byte. Each of three nested arrays may
 /// claim one struct per remaining byte before the first element fails.

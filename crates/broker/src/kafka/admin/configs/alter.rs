@@ -10,7 +10,7 @@ use tidelog_core::{Error, invalid};
 use tidelog_kafka::messages::{
     alter_configs as replacing, incremental_alter_configs as incremental,
 };
-use tidelog_types::{ErrorCode, FeatureLevel};
+use tidelog_types::ErrorCode;
 
 use super::broker_names::{broker_name, topic_name};
 use super::{Resource, TOPIC, groups};
@@ -151,8 +151,7 @@ async fn alter(
     if let Some(Edit { name, .. }) = edits.iter().find(|edit| !names.insert(edit.name)) {
         return Err(Failure::invalid_request(format!("{name} is specified more than once")));
     }
-    let level = admin.feature_level();
-    let edit = |current: &[ScopedConfig]| changes(resource, current, edits, unnamed, level);
+    let edit = |current: &[ScopedConfig]| changes(resource, current, edits, unnamed);
     Ok(admin.change_configs(resource.topic(), &edit).await?)
 }
 
@@ -163,7 +162,6 @@ fn changes(
     current: &[ScopedConfig],
     edits: &[Edit<'_>],
     unnamed: Unnamed,
-    level: FeatureLevel,
 ) -> Result<ConfigChanges, Error> {
     let mut changes = ConfigChanges::new();
     for edit in edits {
@@ -175,7 +173,7 @@ fn changes(
         match (name, current.iter().find(|config| Some(config.spec.name()) == name)) {
             (Some(name), Some(config)) => {
                 let value = new_value(config, edit)?;
-                changes.push((name.to_owned(), value.map(|it| config.spec.from_kafka(&it, level))));
+                changes.push((name.to_owned(), value.map(|it| config.spec.from_kafka(&it))));
             }
             // As in Kafka, deleting an unknown config succeeds. MirrorMaker relies on this: it
             // deletes every config that the source topic doesn't set, including configs that exist

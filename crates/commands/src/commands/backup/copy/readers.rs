@@ -8,7 +8,7 @@ use tidelog_client::admin::OffsetAt;
 use tidelog_client::queue::NewQueue;
 use tidelog_client::{Client, Position};
 use tidelog_types::queue::{PROTECTION_CONFIG, placeholder_name};
-use tidelog_types::{FeatureLevel, Offset, TopicName};
+use tidelog_types::{Offset, TopicName};
 
 use crate::commands::backup::{CopyArgs, groups_of, stored};
 use crate::commands::queue::label;
@@ -139,9 +139,7 @@ impl Readers {
                 .configs
                 .iter()
                 .any(|config| config.name == PROTECTION_CONFIG && config.value == "true");
-            if !is_protected
-                || client.admin().cluster().await?.feature_level < FeatureLevel::FAILOVERS
-            {
+            if !is_protected {
                 queue.delete().await?;
             }
         }

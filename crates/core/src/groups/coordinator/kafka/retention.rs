@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tidelog_state::group::{Command, GROUPS_MAX, Group, Idle, KafkaCommand};
-use tidelog_types::{FeatureLevel, GroupName};
+use tidelog_types::GroupName;
 use tokio::time::Instant;
 use tracing::info;
 
@@ -77,11 +77,7 @@ impl Retention {
                 .limits
                 .report(Limit::Groups, Some("the coordinator is full and refuses new groups"));
         }
-        if led.cluster.machine().feature_level() >= FeatureLevel::PRIORITIES {
-            self.due()
-        } else {
-            Vec::new()
-        }
+        self.due()
     }
 
     /// The commands for the timers that have run out. A timer stays due until its group changes.
