@@ -1,9 +1,11 @@
 //! The difference between two texts, line by line.
 
-use std::collections::HashMap;
+use std::time::Duration;
 
-/// The largest table of common subsequences, in cells of two bytes.
-const CELLS_MAX: usize = 4 << 20;
+use similar::{ChangeTag, TextDiff};
+
+/// How long to search for a short diff. The search can take quadratic time.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A line of a diff, without its line break.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,61 +19,20 @@ pub enum DiffLine {
     Added(String),
 }
 
-/// Returns the lines of both texts in order. The diff is minimal, unless the changes span more than
-/// about 2,000 lines: then that whole span is shown as removed and added.
+/// Returns the lines of both texts in order. If the comparison takes more than a second, the part
+/// that remains is shown as removed and added.
 #[must_use]
 pub fn diff(old: &str, new: &str) -> Vec<DiffLine> {
-    let (old, new): (Vec<_>, Vec<_>) = (old.lines().collect(), new.lines().collect());
-    let start = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
-    let from_end = old[start..].iter().rev().zip(new[start..].iter().rev());
-    let end = from_end.take_while(|(a, b)| a == b).count();
-    let same = |line: &&str| DiffLine::Same((*line).to_owned());
-
-    let mut lines: Vec<_> = old[..start].iter().map(same).collect();
-    align(&old[start..old.len() - end], &new[start..new.len() - end], &mut lines);
-    lines.extend(old[old.len() - end..].iter().map(same));
-    lines
-}
-
-fn align(old: &[&str], new: &[&str], lines: &mut Vec<DiffLine>) {
-    let (mut i, mut j) = (0, 0);
-    let width = new.len() + 1;
-    if (old.len() + 1).saturating_mul(width) <= CELLS_MAX {
-        let common = common_lengths(old, new);
-        while i < old.len() && j < new.len() {
-            if old[i] == new[j] {
-                lines.push(DiffLine::Same(old[i].to_owned()));
-                (i, j) = (i + 1, j + 1);
-            } else if common[(i + 1) * width + j] >= common[i * width + j + 1] {
-                lines.push(DiffLine::Removed(old[i].to_owned()));
-                i += 1;
-            } else {
-                lines.push(DiffLine::Added(new[j].to_owned()));
-                j += 1;
-            }
+    let old: Vec<_> = old.lines().collect();
+    let new: Vec<_> = new.lines().collect();
+    let diff = TextDiff::configure().timeout(TIMEOUT).diff_slices(&old, &new);
+    let lines = diff.iter_all_changes().map(|change| {
+        let line = change.value().to_owned();
+        match change.tag() {
+            ChangeTag::Equal => DiffLine::Same(line),
+            ChangeTag::Delete => DiffLine::Removed(line),
+            ChangeTag::Insert => DiffLine::Added(line),
         }
-    }
-    lines.extend(old[i..].iter().map(|&line| DiffLine::Removed(line.to_owned())));
-    lines.extend(new[j..].iter().map(|&line| DiffLine::Added(line.to_owned())));
-}
-
-/// The length of the longest common subsequence of each `old[i..]` and `new[j..]`, row by row.
-fn common_lengths(old: &[&str], new: &[&str]) -> Vec<u16> {
-    // Lines are numbered first, so that a cell costs the same however long its lines are.
-    let ids: HashMap<&str, usize> = old.iter().copied().zip(0..).collect();
-    let new_ids: Vec<_> = new.iter().map(|line| ids.get(line)).collect();
-    let width = new.len() + 1;
-    let mut common = vec![0; (old.len() + 1) * width];
-    for (i, line) in old.iter().enumerate().rev() {
-        let id = ids.get(line);
-        for j in (0..new.len()).rev() {
-            let cell = i * width + j;
-            common[cell] = if id == new_ids[j] {
-                common[cell + width + 1] + 1
-            } else {
-                common[cell + width].max(common[cell + 1])
-            };
-        }
-    }
-    common
+    });
+    lines.collect()
 }

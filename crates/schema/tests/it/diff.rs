@@ -16,6 +16,17 @@ fn a_diff_keeps_the_common_lines() {
 }
 
 #[test]
-fn a_very_long_change_is_shown_as_a_replacement() {
-    assert_eq!(diff(&"a\nb\n".repeat(50_000), &"b\na\n".repeat(50_000)).len(), 200_000);
+fn a_diff_of_very_long_texts_has_all_lines_of_both() {
+    let old = "a\nb\n".repeat(50_000);
+    let new = "b\nb\na\n".repeat(30_000);
+    let (mut before, mut after) = (Vec::new(), Vec::new());
+    for line in diff(&old, &new) {
+        if let Same(text) | Removed(text) = &line {
+            before.push(text.clone());
+        }
+        if let Same(text) | Added(text) = line {
+            after.push(text);
+        }
+    }
+    assert!(old.lines().eq(&before) && new.lines().eq(&after));
 }
