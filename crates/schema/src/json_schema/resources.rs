@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::rc::Rc;
 
+use percent_encoding::percent_decode_str;
+
 use crate::InvalidSchema;
 use crate::error::quote;
 use crate::json::Json;
@@ -70,9 +72,9 @@ impl<'a> Resources<'a> {
                 }
             },
         };
-        let fragment = percent_decode(fragment)?;
+        let fragment = percent_decode_str(fragment).decode_utf8().ok()?;
         if !fragment.is_empty() && !fragment.starts_with('/') {
-            return self.anchors.get(&(address(resource), fragment.as_str())).copied();
+            return self.anchors.get(&(address(resource), &*fragment)).copied();
         }
         fragment.split('/').skip(1).try_fold(resource, |value, token| match value {
             Json::Array(items) => items.get(token.parse::<usize>().ok()?),
@@ -112,7 +114,7 @@ impl<'a> Resources<'a> {
 pub(super) fn dynamic_anchor<'a>(keyword: &str, url: &str, target: Value<'a>) -> Option<&'a str> {
     match keyword {
         "$dynamicRef" => {
-            let fragment = percent_decode(url.split_once('#')?.1)?;
+            let fragment = percent_decode_str(url.split_once('#')?.1).decode_utf8().ok()?;
             target.get("$dynamicAnchor")?.as_str().filter(|&name| name == fragment)
         }
         "$recursiveRef" => is_recursive_anchor(target).then_some(RECURSIVE_ANCHOR),
@@ -161,15 +163,4 @@ fn join(base: &str, url: &str) -> Result<String, InvalidSchema> {
         }
     }
     Ok(segments.join("/"))
-}
-
-fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
 }

@@ -167,3 +167,13 @@ fn invalid_schemas_are_refused_with_the_cause() {
     assert_refused(Json, r#"{"pattern":"(?>a)"}"#, "not supported");
     assert_refused(Json, r##"{"$ref":"#"}"##, "cycle");
 }
+
+#[test]
+fn a_reference_is_percent_decoded() {
+    for (name, fragment) in [("a b", "a%20b"), ("é", "%C3%a9"), ("5%", "5%25"), ("5%", "5%")] {
+        let text =
+            format!(r##"{{"$ref":"#/$defs/{fragment}","$defs":{{"{name}":{{"type":"null"}}}}}}"##);
+        let schema = parse(Json, &text);
+        assert!(schema.validate(b"null").is_ok() && schema.validate(b"1").is_err(), "{text}");
+    }
+}
