@@ -6,6 +6,7 @@ mod avro;
 mod diff;
 mod dynamic_references;
 mod encode;
+mod identity;
 mod json_schema;
 mod limits;
 mod logical_types;
