@@ -16,9 +16,8 @@
 //! `protox-parse` and `prost-reflect` compile .proto source. `regex-syntax` has Unicode's tables,
 //! and `regex-lite` matches the patterns that are not ECMA-262. Avro, JSON Schema and its patterns
 //! are our own code, because the budgets must be counted inside the walk, and because `apache-avro`
-//! and `jsonschema` would bring large dependency trees into every build. The JSON parser is ours
-//! because schemas nest deeper than the 128 levels of `serde_json`, and because it borrows a
-//! record's strings instead of copying them.
+//! and `jsonschema` would bring large dependency trees into every build. `serde_json` parses
+//! JSON, but the writer is ours, because its output identifies stored schemas.
 //!
 //! # Stored schemas
 //!

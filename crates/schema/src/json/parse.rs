@@ -1,7 +1,11 @@
-//! A strict parser for JSON (RFC 8259) with a depth limit.
+//! Builds a [`Json`] value with `serde_json`.
 
 use std::borrow::Cow;
+use std::fmt;
 
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+
+use super::write::mark_strings;
 use super::{Json, Number};
 use crate::error::quote;
 use crate::limits::DEPTH_MAX;
@@ -10,179 +14,129 @@ use crate::limits::DEPTH_MAX;
 ///
 /// Duplicate keys are refused: consumers might not use the same one that was validated.
 pub(crate) fn parse(text: &str, depth_max: usize) -> Result<Json<'_>, String> {
-    let mut parser = Parser { text, position: 0, depth_max };
-    let value = parser.value(0).and_then(|value| match parser.peek_token() {
-        None => Ok(value),
-        Some(_) => Err("unexpected text after the value".into()),
-    });
-    value.map_err(|cause| parser.explain(&cause))
+    let mut deserializer = serde_json::Deserializer::from_str(text);
+    // Schemas nest deeper than the library's 128 levels.
+    deserializer.disable_recursion_limit();
+    let mut builder = Builder { levels_left: depth_max, unscanned: text, numbers_passed: 0 };
+    let value = builder.deserialize(&mut deserializer);
+    let value = value.and_then(|value| deserializer.end().map(|()| value));
+    value.map_err(|error| format!("invalid JSON: {error}"))
 }
 
-struct Parser<'a> {
-    text: &'a str,
-    position: usize,
-    depth_max: usize,
+struct Builder<'a> {
+    levels_left: usize,
+    /// The text after the last number whose digits we looked up.
+    unscanned: &'a str,
+    /// How many numbers of `unscanned` come before the parser's position.
+    numbers_passed: usize,
 }
 
-impl<'a> Parser<'a> {
-    /// Adds the current position to the cause of an error.
-    fn explain(&self, cause: &str) -> String {
-        let before = self.text.as_bytes().get(..self.position).unwrap_or_default();
-        let is_trailing_comma = before.trim_ascii_end().ends_with(b",")
-            && matches!(self.rest().first(), Some(b'}' | b']'));
-        let cause = if is_trailing_comma { "remove the trailing comma" } else { cause };
-        match before.split(|byte| *byte == b'\n').count() {
-            1 => format!("invalid JSON at byte {}: {cause}", self.position),
-            line => format!("invalid JSON in line {line}: {cause}"),
-        }
+impl<'a> Builder<'a> {
+    fn descend<E: Error>(&mut self) -> Result<(), E> {
+        // A schema's limit is higher, because each of its types takes several levels.
+        self.levels_left = self.levels_left.checked_sub(1).ok_or_else(|| {
+            E::custom(format!("types or values are nested more than {DEPTH_MAX} levels deep"))
+        })?;
+        Ok(())
     }
 
-    fn value(&mut self, depth: usize) -> Result<Json<'a>, String> {
-        match self.peek_token() {
-            Some(b'[' | b'{') if depth == self.depth_max => {
-                // A schema's limit is higher, because each of its types takes several levels.
-                Err(format!("types or values are nested more than {DEPTH_MAX} levels deep"))
+    fn number(&mut self, number: Number) -> Json<'a> {
+        self.numbers_passed += 1;
+        Json::Number(number)
+    }
+
+    /// The text of the number that the parser has just read. All calls together scan the text once.
+    fn digits(&mut self) -> &'a str {
+        let text = self.unscanned;
+        let is_delimiter = |next: char| next.is_ascii_whitespace() || "[]{},:".contains(next);
+        let (mut start, mut previous, mut passed) = (0, ' ', 0);
+        for (next, in_string) in mark_strings(text) {
+            if !in_string && is_delimiter(previous) && matches!(next, '-' | '0'..='9') {
+                if passed == self.numbers_passed {
+                    break;
+                }
+                passed += 1;
             }
-            Some(b'[') => self.array(depth + 1),
-            Some(b'{') => self.object(depth + 1),
-            Some(b'"') => self.string().map(Json::String),
-            Some(b'-' | b'0'..=b'9') => self.number().map(Json::Number),
-            _ if self.eat("null") => Ok(Json::Null),
-            _ if self.eat("true") => Ok(Json::Bool(true)),
-            _ if self.eat("false") => Ok(Json::Bool(false)),
-            _ => Err("expected a value".into()),
+            start += next.len_utf8();
+            previous = next;
         }
+        let end = text[start..].find(is_delimiter).map_or(text.len(), |length| start + length);
+        self.unscanned = &text[start..];
+        self.numbers_passed = 0;
+        &text[start..end]
+    }
+}
+
+impl<'a> DeserializeSeed<'a> for &mut Builder<'a> {
+    type Value = Json<'a>;
+
+    fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<Json<'a>, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'a> Visitor<'a> for &mut Builder<'a> {
+    type Value = Json<'a>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
     }
 
-    fn array(&mut self, depth: usize) -> Result<Json<'a>, String> {
-        self.position += 1;
+    fn visit_unit<E>(self) -> Result<Json<'a>, E> {
+        Ok(Json::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Json<'a>, E> {
+        Ok(Json::Bool(value))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Json<'a>, E> {
+        Ok(self.number(Number::Integer(value.into())))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Json<'a>, E> {
+        Ok(self.number(Number::Integer(value.into())))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Json<'a>, E> {
+        // The library rounds an integer beyond 64 bits, but stored schemas have all of its digits.
+        let exact = if value.abs() >= i64::MAX as f64 { self.digits().parse().ok() } else { None };
+        let whole = (value.fract() == 0.0 && value.abs() < 1e38).then_some(value as i128);
+        Ok(self.number(exact.or(whole).map_or(Number::Float(value), Number::Integer)))
+    }
+
+    fn visit_borrowed_str<E>(self, text: &'a str) -> Result<Json<'a>, E> {
+        Ok(Json::String(Cow::Borrowed(text)))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Json<'a>, E> {
+        Ok(Json::String(Cow::Owned(text.to_owned())))
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut array: A) -> Result<Json<'a>, A::Error> {
+        self.descend()?;
         let mut items = Vec::new();
-        while !self.eat_token(b']') {
-            if !items.is_empty() && !self.eat_token(b',') {
-                return Err("expected ',' or ']'".into());
-            }
-            items.push(self.value(depth)?);
+        while let Some(item) = array.next_element_seed(&mut *self)? {
+            items.push(item);
         }
+        self.levels_left += 1;
         Ok(Json::Array(items))
     }
 
-    fn object(&mut self, depth: usize) -> Result<Json<'a>, String> {
-        self.position += 1;
+    fn visit_map<A: MapAccess<'a>>(self, mut object: A) -> Result<Json<'a>, A::Error> {
+        self.descend()?;
         let mut members = Vec::new();
-        while !self.eat_token(b'}') {
-            if !members.is_empty() && !self.eat_token(b',') {
-                return Err("expected ',' or '}'".into());
-            }
-            let key = self.string()?;
-            if !self.eat_token(b':') {
-                return Err("expected ':'".into());
-            }
-            members.push((key, self.value(depth)?));
+        // The library refuses a key that is not a string.
+        while let Some(Json::String(key)) = object.next_key_seed(&mut *self)? {
+            members.push((key, object.next_value_seed(&mut *self)?));
         }
+        self.levels_left += 1;
         members.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         match members.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            Some(pair) => Err(format!("the key {} appears twice", quote(&pair[0].0))),
+            Some(pair) => {
+                Err(Error::custom(format!("the key {} appears twice", quote(&pair[0].0))))
+            }
             None => Ok(Json::Object(members)),
         }
-    }
-
-    fn string(&mut self) -> Result<Cow<'a, str>, String> {
-        if !self.eat_token(b'"') {
-            return Err("expected a string".into());
-        }
-        let mut text = Cow::Borrowed(self.plain_text());
-        while !self.eat("\"") {
-            if !self.eat("\\") {
-                return Err("a string is not closed, or contains a control character".into());
-            }
-            text.to_mut().push(self.escape().ok_or("invalid escape sequence")?);
-            text.to_mut().push_str(self.plain_text());
-        }
-        Ok(text)
-    }
-
-    fn plain_text(&mut self) -> &'a str {
-        let start = self.position;
-        self.skip(|byte| !matches!(byte, b'"' | b'\\' | 0..0x20));
-        &self.text[start..self.position]
-    }
-
-    fn escape(&mut self) -> Option<char> {
-        let letter = *self.rest().first()?;
-        self.position += 1;
-        Some(match letter {
-            b'"' | b'\\' | b'/' => char::from(letter),
-            b'b' => '\u{8}',
-            b'f' => '\u{c}',
-            b'n' => '\n',
-            b'r' => '\r',
-            b't' => '\t',
-            b'u' => {
-                let first = self.code_unit()?;
-                let is_pair = (0xd800..0xdc00).contains(&first) && self.eat("\\u");
-                let second = if is_pair { self.code_unit()? } else { 0 };
-                char::decode_utf16([first, second]).next()?.ok()?
-            }
-            _ => return None,
-        })
-    }
-
-    fn code_unit(&mut self) -> Option<u16> {
-        let digits = self.rest().get(..4)?;
-        self.position += 4;
-        digits.iter().try_fold(0, |unit, &it| Some(unit << 4 | char::from(it).to_digit(16)? as u16))
-    }
-
-    fn number(&mut self) -> Result<Number, String> {
-        let start = self.position;
-        self.eat("-");
-        let mut valid = self.eat("0") || self.digits();
-        if self.eat(".") {
-            valid &= self.digits();
-        }
-        if self.eat("e") || self.eat("E") {
-            let _ = self.eat("+") || self.eat("-");
-            valid &= self.digits();
-        }
-        let text = &self.text[start..self.position];
-        if let Ok(integer) = text.parse() {
-            return Ok(Number::Integer(integer));
-        }
-        match text.parse::<f64>().ok().filter(|it| valid && it.is_finite()) {
-            Some(it) if it.fract() == 0.0 && it.abs() < 1e38 => Ok(Number::Integer(it as i128)),
-            Some(it) => Ok(Number::Float(it)),
-            None => Err("a number is malformed or out of range".into()),
-        }
-    }
-
-    fn digits(&mut self) -> bool {
-        self.skip(|byte| byte.is_ascii_digit()) > 0
-    }
-
-    fn peek_token(&mut self) -> Option<u8> {
-        self.skip(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'));
-        self.rest().first().copied()
-    }
-
-    fn eat_token(&mut self, token: u8) -> bool {
-        let found = self.peek_token() == Some(token);
-        self.position += usize::from(found);
-        found
-    }
-
-    fn eat(&mut self, word: &str) -> bool {
-        let found = self.rest().starts_with(word.as_bytes());
-        self.position += if found { word.len() } else { 0 };
-        found
-    }
-
-    fn skip(&mut self, matches: impl Fn(u8) -> bool) -> usize {
-        let count = self.rest().iter().take_while(|&&byte| matches(byte)).count();
-        self.position += count;
-        count
-    }
-
-    fn rest(&self) -> &'a [u8] {
-        &self.text.as_bytes()[self.position..]
     }
 }

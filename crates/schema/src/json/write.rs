@@ -1,4 +1,7 @@
 //! Writes JSON text, and changes the white space of existing text.
+//!
+//! A schema's GUID is a hash of this output, so it must never change. `serde_json` spells escapes and
+//! exponents differently, and cannot reformat a text without respelling its strings and numbers.
 
 use std::fmt::Debug;
 
@@ -112,7 +115,7 @@ pub(super) fn write_value(out: &mut String, value: &Json<'_>) {
 }
 
 /// Returns each character, and whether it belongs to a string.
-fn mark_strings(text: &str) -> impl Iterator<Item = (char, bool)> {
+pub(super) fn mark_strings(text: &str) -> impl Iterator<Item = (char, bool)> {
     let (mut in_string, mut escaped) = (false, false);
     text.chars().map(move |it| {
         in_string ^= it == '"' && !escaped;

@@ -84,7 +84,7 @@ fn normalization_ignores_only_spelling() {
 
 #[test]
 fn invalid_schemas_are_refused_with_the_cause() {
-    assert_refused(Avro, "{", "invalid JSON at byte 1");
+    assert_refused(Avro, "{", "invalid JSON: EOF while parsing an object at line 1 column 1");
     assert_refused(Avro, r#"["int","int"]"#, "contains int twice");
     assert_refused(Avro, r#"["int",["long"]]"#, "cannot directly contain");
     assert_refused(Avro, &record(r#"{"name":"1a","type":"int"}"#), "invalid name");

@@ -96,11 +96,7 @@ fn deep_values_fit_the_stack_and_ambiguous_unions_end() {
 
 #[test]
 fn mistakes_in_schema_files_are_named() {
-    assert_refused(
-        SchemaFormat::Avro,
-        "{\n\"type\": \"int\",\n}",
-        "line 3: remove the trailing comma",
-    );
+    assert_refused(SchemaFormat::Avro, "{\n\"type\": \"int\",\n}", "trailing comma at line 3");
     let text = "syntax = \"proto3\";\r// An order.\rmessage Order {}\r";
     let error = parse(SchemaFormat::Protobuf, text).check_new().unwrap_err();
     assert!(error.to_string().contains("CR line endings"), "{error}");
