@@ -1,6 +1,9 @@
 //! Writes a valid Protobuf payload in the proto3 JSON mapping, with the original field names.
 //!
 //! Fields that are not in the payload, unknown fields and extensions are left out.
+//!
+//! The serializer of `prost-reflect` is not safe for untrusted records: it unpacks nested `Any`
+//! values without a depth limit, and first builds the whole message in memory.
 
 use std::collections::{BTreeMap, HashMap};
 

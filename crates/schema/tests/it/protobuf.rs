@@ -167,3 +167,24 @@ fn message_indexes_may_or_may_not_count_map_entries() {
         assert!(decode(4, b"").unwrap_err().to_string().contains("no message with index 4"));
     }
 }
+
+#[test]
+fn a_valid_payload_is_decoded_even_if_it_has_no_proto3_json_form() {
+    let schema = parse(
+        Protobuf,
+        "syntax = 'proto3';
+        import 'google/protobuf/any.proto'; import 'google/protobuf/timestamp.proto';
+        message A { google.protobuf.Any any = 1; google.protobuf.Timestamp at = 2; }",
+    );
+    for (payload, json) in [
+        (
+            &b"\0\x0a\x09\x0a\x03x/B\x12\x02\x08\x01"[..],
+            r#"{"any":{"type_url":"x/B","value":"CAE="}}"#,
+        ),
+        // Validation does not look inside an `Any`, so unpacking it would escape the depth limit.
+        (b"\0\x0a\x09\x0a\x03x/A\x12\x02\x0a\0", r#"{"any":{"type_url":"x/A","value":"CgA="}}"#),
+        (b"\0\x12\x07\x08\x80\x80\x80\x80\x80\x40", r#"{"at":{"seconds":"2199023255552"}}"#),
+    ] {
+        assert_eq!(schema.decode(payload).unwrap(), json);
+    }
+}
