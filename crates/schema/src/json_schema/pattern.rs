@@ -1,11 +1,14 @@
 //! The regular expressions of `pattern` and `patternProperties`.
 //!
-//! JSON Schema prescribes the dialect of ECMA-262, with Unicode. The libraries for that dialect
-//! backtrack without a limit, so the parser and the matcher are ours, and the matcher counts its
-//! steps. Schemas also use constructs that only other dialects have, such as `(?i)`, `\A` and
+//! JSON Schema prescribes the dialect of ECMA-262, with Unicode. The libraries with lookaround
+//! backtrack, and a limit on backtracking both rejects ordinary texts and leaves lookaheads
+//! unbounded. So the parser and the matcher are ours, and the matcher counts its steps.
+//! Schemas also use constructs that only other dialects have, such as `(?i)`, `\A` and
 //! `[[:alpha:]]`. `regex-lite` matches those patterns.
 
 mod class;
+#[cfg(test)]
+mod corpus;
 mod parse;
 mod program;
 mod search;

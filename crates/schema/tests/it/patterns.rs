@@ -112,6 +112,9 @@ fn a_match_costs_only_the_work_that_it_does() {
     assert_payload(&schema("^.{1,65535}$"), &text(65_536), "does not match");
     assert_payload(&schema("^(a+)+b$"), &text(100_000), "does not match");
     assert_payload(&schema("(?=(?=(?=a*b)|a*c)|a*d)"), &text(2_000), "limit of work");
+    assert_payload(&schema("(?=a*b)a"), &text(2_000), "limit of work");
+    let words = br#""the quick brown fox jumps over the lazy dog ""#;
+    assert_payload(&schema(r"^(\w+\s?)+(?<!\s)$"), words, "does not match");
     let items = parse(Json, r#"{"items":{"pattern":"^.{1,4096}$"}}"#);
     assert_payload(&items, format!("[{}\"a\"]", "\"a\",".repeat(5_000)).as_bytes(), "");
 }
