@@ -5851,9 +5851,6 @@ pub struct ProduceRecordsRequest {
     pub timeout_ms: u32,
     /// Makes the call idempotent: a retry of the same request, at any broker, gets the original offsets
     /// and writes nothing. Requires partition. See ProducerIdentity for the rules.
-    ///
-    /// A broker that supports only feature levels below 6 ignores this field. Until DescribeCluster shows
-    /// level 6, send it only to upgraded brokers; the version of the partition's leader does not matter.
     #[prost(message, optional, tag = "5")]
     pub sequence: ::core::option::Option<ProducerSequence>,
     /// Makes the records part of a transaction, see transaction.proto. Requires `sequence`, with the
@@ -9003,7 +9000,7 @@ pub mod key_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// KeyService appends and reads by key. Any broker accepts its calls, and hides a failover for up to
-    /// the call's timeout. The cluster must be at feature level 13.
+    /// the call's timeout.
     ///
     /// A key's partition is chosen with the topic's key.hash, or else with murmur2, as by Kafka's Java client.
     /// Besides the common errors of LogService, every call can fail with:
@@ -9303,7 +9300,7 @@ pub mod key_service_server {
         }
     }
     /// KeyService appends and reads by key. Any broker accepts its calls, and hides a failover for up to
-    /// the call's timeout. The cluster must be at feature level 13.
+    /// the call's timeout.
     ///
     /// A key's partition is chosen with the topic's key.hash, or else with murmur2, as by Kafka's Java client.
     /// Besides the common errors of LogService, every call can fail with:
@@ -10436,7 +10433,7 @@ pub struct QueueSettings {
     #[prost(uint64, optional, tag = "8")]
     pub dedup_window_ms: ::core::option::Option<u64>,
     /// The highest value of the tidelog-priority header that the queue tells apart, up to 255. Each partition
-    /// delivers its highest priority first. The default of 0 turns priorities off. Needs feature level 16.
+    /// delivers its highest priority first. The default of 0 turns priorities off.
     #[prost(uint32, tag = "9")]
     pub priority_max: u32,
 }
@@ -11012,7 +11009,7 @@ pub mod queue_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// QueueService manages queues, and sends and receives their records. Any broker accepts its calls, and
-    /// hides a failover of the queue's partitions. The cluster must be at feature level 12.
+    /// hides a failover of the queue's partitions.
     ///
     /// Besides the common errors of LogService, every call can fail with:
     /// RESOURCE_NOT_FOUND  the queue does not exist
@@ -11488,7 +11485,7 @@ pub mod queue_service_server {
         }
     }
     /// QueueService manages queues, and sends and receives their records. Any broker accepts its calls, and
-    /// hides a failover of the queue's partitions. The cluster must be at feature level 12.
+    /// hides a failover of the queue's partitions.
     ///
     /// Besides the common errors of LogService, every call can fail with:
     /// RESOURCE_NOT_FOUND  the queue does not exist
@@ -19256,7 +19253,7 @@ pub mod schema_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// SchemaService manages schemas. Any broker accepts its calls. Changes need feature level 14.
+    /// SchemaService manages schemas. Any broker accepts its calls.
     ///
     /// Every call can fail with RESOURCE_NOT_FOUND if the subject, version or schema does not exist.
     #[derive(Debug, Clone)]
@@ -19523,7 +19520,7 @@ pub mod schema_service_server {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
-    /// SchemaService manages schemas. Any broker accepts its calls. Changes need feature level 14.
+    /// SchemaService manages schemas. Any broker accepts its calls.
     ///
     /// Every call can fail with RESOURCE_NOT_FOUND if the subject, version or schema does not exist.
     #[derive(Debug)]
@@ -20115,7 +20112,7 @@ pub mod transaction_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// TransactionService runs and inspects transactions. Any broker accepts its calls, and a retry of the
-    /// same request is always safe. The cluster must be at feature level 11.
+    /// same request is always safe.
     ///
     /// Besides the common errors of LogService, a producer's calls and writes can fail with:
     /// CONCURRENT_TRANSACTIONS, COORDINATOR_NOT_AVAILABLE
@@ -20540,7 +20537,7 @@ pub mod transaction_service_server {
         }
     }
     /// TransactionService runs and inspects transactions. Any broker accepts its calls, and a retry of the
-    /// same request is always safe. The cluster must be at feature level 11.
+    /// same request is always safe.
     ///
     /// Besides the common errors of LogService, a producer's calls and writes can fail with:
     /// CONCURRENT_TRANSACTIONS, COORDINATOR_NOT_AVAILABLE

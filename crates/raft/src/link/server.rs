@@ -19,7 +19,6 @@ use tidelog_types::{
 use tokio::sync::{Semaphore, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
-use tonic::codegen::BoxStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
@@ -191,6 +190,8 @@ pub struct RaftServer {
     caller: Option<BrokerId>,
 }
 
+type Responses<T> = BoxStream<'static, Result<T, Status>>;
+
 impl RaftServer {
     /// Creates a service for a broker that has not joined a cluster. It responds to handshakes and
     /// rejects everything else.
@@ -253,7 +254,7 @@ impl RaftServer {
     pub async fn serve_exchange(
         &self,
         mut incoming: impl Stream<Item = Result<v1::ExchangeRequest, Status>> + Send + Unpin + 'static,
-    ) -> Result<BoxStream<ExchangeResponse>, Status> {
+    ) -> Result<Responses<ExchangeResponse>, Status> {
         let first = incoming.next().await.transpose()?;
         let hello = first.as_ref().and_then(|first| first.hello.as_ref());
         let groups = self.admit(hello)?;
@@ -348,14 +349,14 @@ impl RaftService for RaftServer {
     async fn exchange(
         &self,
         request: Request<Streaming<v1::ExchangeRequest>>,
-    ) -> Result<Response<BoxStream<ExchangeResponse>>, Status> {
+    ) -> Result<Response<Responses<ExchangeResponse>>, Status> {
         self.serve_exchange(request.into_inner()).await.map(Response::new)
     }
 
     async fn read_log(
         &self,
         request: Request<v1::ReadLogRequest>,
-    ) -> Result<Response<BoxStream<v1::ReadLogResponse>>, Status> {
+    ) -> Result<Response<Responses<v1::ReadLogResponse>>, Status> {
         let request = request.into_inner();
         let groups = self.admit(request.hello.as_ref())?;
         let group = wire::group(&request.group);
