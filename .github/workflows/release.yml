@@ -21,7 +21,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Install Rust
@@ -51,7 +51,7 @@ jobs:
           sudo deploy/release/check target/release-files
       - name: Keep each platform's checksums apart
         run: mv target/release-files/SHA256SUMS "target/release-files/$RUNNER_OS-$RUNNER_ARCH.sums"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/release-files
@@ -65,7 +65,7 @@ jobs:
       attestations: write
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - name: Merge and verify the checksums
@@ -76,7 +76,7 @@ jobs:
       # Only GitHub Enterprise has attestations for private repositories.
       - name: Sign the files
         if: ${{ !github.event.repository.private }}
-        uses: actions/attest-build-provenance@v3
+        uses: actions/attest-build-provenance@v4
         with:
           subject-checksums: SHA256SUMS
       - name: Create the draft
@@ -94,10 +94,10 @@ jobs:
       attestations: write
       id-token: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: target/release-files
           merge-multiple: true
@@ -116,7 +116,7 @@ jobs:
           printf '%s\n' "image=$image" "digest=$digest" >> "$GITHUB_OUTPUT"
       - name: Sign the image
         if: ${{ !github.event.repository.private }}
-        uses: actions/attest-build-provenance@v3
+        uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.image }}
           subject-digest: ${{ steps.push.outputs.digest }}
