@@ -9,7 +9,7 @@ require (
 
 require (
 	github.com/klauspost/compress v1.21.1 // indirect
-	github.com/nats-io/nkeys v0.5.1 // indirect
+	github.com/nats-io/nkeys v1.0.0 // indirect
 	github.com/nats-io/nuid v1.0.1 // indirect
 	github.com/synadia-io/orbit.go/natsext v0.1.4 // indirect
 	golang.org/x/crypto v0.62.0 // indirect

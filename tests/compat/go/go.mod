@@ -2,7 +2,7 @@ module tidelog.compat
 
 go 1.27.0
 
-require github.com/IBM/sarama v1.62.0
+require github.com/IBM/sarama v1.63.0
 
 require (
 	github.com/davecgh/go-spew v1.1.1 // indirect

@@ -2,6 +2,7 @@ module tidelog.compat.kafka3
 
 go 1.27.0
 
+// These releases are old on purpose: they send API versions that Kafka 4 has removed.
 require (
 	github.com/Shopify/sarama v1.38.1
 	github.com/segmentio/kafka-go v0.4.47
