@@ -34,7 +34,7 @@ fi
 mapfile -t javascript < <(files_of '\.c?js$' '^#!.*node')
 if command -v npm > /dev/null; then
     npm install --prefix "$TARGET/eslint" --prefer-offline --no-audit --no-fund --silent \
-        eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 typescript@7.1.2
+        eslint@10.18.0 @eslint/js@10.0.1 globals@17.16.0 typescript@7.1.2
     NODE_PATH=$TARGET/eslint/node_modules "$TARGET/eslint/node_modules/.bin/eslint" \
         --config .ci/eslint.config.js --max-warnings 0 "${javascript[@]}"
     "$TARGET/eslint/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2022 \
