@@ -11,5 +11,5 @@ FETCH_WITHIN_S = 900
 def fetch_jars(pom: Path, main_jar: Path) -> None:
     """Copies the dependencies of `pom` to the folder of `main_jar`, unless that jar exists."""
     if not main_jar.exists():
-        command = ["mvn", "-q", "-B", "-f", pom, COPY, f"-DoutputDirectory={main_jar.parent}"]
-        run_tool(command, FETCH_WITHIN_S)
+        output = f"-DoutputDirectory={main_jar.parent}"
+        run_tool(["mvn", "-q", "-B", "-f", pom, "validate", COPY, output], FETCH_WITHIN_S)

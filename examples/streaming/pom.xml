@@ -6,6 +6,12 @@
   <artifactId>streaming</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
+  <properties>
+    <!-- The latest Kafka connector is for Flink 2.3, whose latest flink-connector-base is this one. -->
+    <flink.version>2.3.0</flink.version>
+    <!-- Must match the slf4j-api that Kafka and Flink depend on. -->
+    <slf4j.version>1.7.36</slf4j.version>
+  </properties>
   <profiles>
     <profile>
       <id>flink</id>
@@ -13,22 +19,22 @@
         <dependency>
           <groupId>org.apache.flink</groupId>
           <artifactId>flink-clients</artifactId>
-          <version>2.2.1</version>
+          <version>${flink.version}</version>
         </dependency>
         <dependency>
           <groupId>org.apache.flink</groupId>
           <artifactId>flink-connector-base</artifactId>
-          <version>2.2.1</version>
+          <version>${flink.version}</version>
         </dependency>
         <dependency>
           <groupId>org.apache.flink</groupId>
           <artifactId>flink-connector-kafka</artifactId>
-          <version>5.0.0-2.2</version>
+          <version>5.1.0-2.3</version>
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
@@ -43,7 +49,7 @@
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
@@ -58,9 +64,34 @@
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
   </profiles>
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <executions>
+          <execution>
+            <goals>
+              <goal>enforce</goal>
+            </goals>
+            <configuration>
+              <rules>
+                <requireMavenVersion>
+                  <version>[3.10,)</version>
+                </requireMavenVersion>
+                <requireJavaVersion>
+                  <version>[25,)</version>
+                </requireJavaVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+    </plugins>
+  </build>
 </project>

@@ -9,10 +9,11 @@
   <properties>
     <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <!-- All modules must have the same version, and this is the latest that we can test with the TCK. -->
     <pekko.version>1.7.0</pekko.version>
     <grpc.version>1.86.0</grpc.version>
-    <!-- Not newer than the protobuf-java that grpc-protobuf depends on. -->
-    <protoc.version>3.25.9</protoc.version>
+    <!-- The version that grpc-protobuf depends on. A newer one would force applications to upgrade. -->
+    <protobuf.version>3.25.9</protobuf.version>
     <output>${project.basedir}/../../target/pekko</output>
     <!-- The tests need running clusters. The script `test` starts them and sets this to false. -->
     <skipTests>true</skipTests>
@@ -72,36 +73,57 @@
 
   <build>
     <directory>${output}</directory>
-    <extensions>
-      <extension>
-        <groupId>kr.motd.maven</groupId>
-        <artifactId>os-maven-plugin</artifactId>
-        <version>1.7.1</version>
-      </extension>
-    </extensions>
     <plugins>
       <plugin>
-        <groupId>org.xolstice.maven.plugins</groupId>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <executions>
+          <execution>
+            <goals>
+              <goal>enforce</goal>
+            </goals>
+            <configuration>
+              <rules>
+                <requireMavenVersion>
+                  <version>[3.10,)</version>
+                </requireMavenVersion>
+                <requireJavaVersion>
+                  <version>[25,)</version>
+                </requireJavaVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
+        <groupId>io.github.ascopes</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
-        <version>0.6.1</version>
+        <version>5.1.14</version>
         <configuration>
-          <protoSourceRoot>${project.basedir}/../../proto</protoSourceRoot>
+          <sourceDirectories>
+            <sourceDirectory>${project.basedir}/../../proto</sourceDirectory>
+          </sourceDirectories>
           <includes>
             <include>tidelog/v1/admin.proto</include>
             <include>tidelog/v1/common.proto</include>
             <include>tidelog/v1/key.proto</include>
           </includes>
-          <attachProtoSources>false</attachProtoSources>
-          <checkStaleness>true</checkStaleness>
-          <protocArtifact>com.google.protobuf:protoc:${protoc.version}:exe:${os.detected.classifier}</protocArtifact>
-          <pluginId>grpc-java</pluginId>
-          <pluginArtifact>io.grpc:protoc-gen-grpc-java:${grpc.version}:exe:${os.detected.classifier}</pluginArtifact>
+          <embedSourcesInClassOutputs>false</embedSourcesInClassOutputs>
+          <protoc kind="binary-maven">
+            <version>${protobuf.version}</version>
+          </protoc>
+          <plugins>
+            <plugin kind="binary-maven">
+              <groupId>io.grpc</groupId>
+              <artifactId>protoc-gen-grpc-java</artifactId>
+              <version>${grpc.version}</version>
+            </plugin>
+          </plugins>
         </configuration>
         <executions>
           <execution>
             <goals>
-              <goal>compile</goal>
-              <goal>compile-custom</goal>
+              <goal>generate</goal>
             </goals>
           </execution>
         </executions>
@@ -124,7 +146,7 @@
       <!-- Runs the classes named *Test. -->
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
-        <version>3.6.1</version>
+        <version>3.7.0</version>
         <configuration>
           <failIfNoTests>true</failIfNoTests>
         </configuration>

@@ -6,6 +6,10 @@
   <artifactId>compat</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
+  <properties>
+    <!-- Must match the slf4j-api that Kafka depends on. -->
+    <slf4j.version>1.7.36</slf4j.version>
+  </properties>
   <profiles>
     <!-- Apache Kafka's broker, clients and tools. -->
     <profile>
@@ -24,10 +28,11 @@
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
+    <!-- The last client of Kafka 3, which is old on purpose. -->
     <profile>
       <id>kafka3</id>
       <dependencies>
@@ -39,7 +44,7 @@
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
@@ -50,12 +55,12 @@
         <dependency>
           <groupId>org.apache.kafka</groupId>
           <artifactId>kafka_2.13</artifactId>
-          <version>3.9.1</version>
+          <version>3.9.2</version>
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
@@ -66,17 +71,17 @@
         <dependency>
           <groupId>org.apache.kafka</groupId>
           <artifactId>connect-file</artifactId>
-          <version>4.3.1</version>
+          <version>4.4.0</version>
         </dependency>
         <dependency>
           <groupId>org.apache.kafka</groupId>
           <artifactId>connect-mirror</artifactId>
-          <version>4.3.1</version>
+          <version>4.4.0</version>
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>
           <artifactId>slf4j-simple</artifactId>
-          <version>1.7.36</version>
+          <version>${slf4j.version}</version>
         </dependency>
       </dependencies>
     </profile>
@@ -127,7 +132,7 @@
         <dependency>
           <groupId>org.springframework.cloud</groupId>
           <artifactId>spring-cloud-stream-binder-kafka</artifactId>
-          <version>5.1.0</version>
+          <version>5.1.1</version>
         </dependency>
       </dependencies>
     </profile>
@@ -153,4 +158,29 @@
       </dependencies>
     </profile>
   </profiles>
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <executions>
+          <execution>
+            <goals>
+              <goal>enforce</goal>
+            </goals>
+            <configuration>
+              <rules>
+                <requireMavenVersion>
+                  <version>[3.10,)</version>
+                </requireMavenVersion>
+                <requireJavaVersion>
+                  <version>[25,)</version>
+                </requireJavaVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+    </plugins>
+  </build>
 </project>

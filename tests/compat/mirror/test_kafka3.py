@@ -1,4 +1,4 @@
-"""Apache Kafka 3.9.1 as a source. It has older request versions, and no share groups."""
+"""Apache Kafka 3.9.2 as a source. It has older request versions, and no share groups."""
 
 import pytest
 from confluent_kafka import TopicPartition
