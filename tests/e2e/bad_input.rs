@@ -168,8 +168,11 @@ async fn wrong_requests_to_a_good_cluster_are_refused() {
 async fn lines_that_are_not_utf8_come_back_byte_for_byte() {
     let stage = Stage::ready().await;
     let bootstrap = stage.cluster.bootstrap().join(",");
-    let lines = b"\xff\xfe\x00binary\nplain\n";
-    run_with(&["produce", TOPIC, "-p", "0", "-b", &bootstrap], lines).succeeded();
+    // A byte order mark has a meaning only at the start of the input, and never with `--raw`.
+    let (unmarked, marked) = (b"\xff\x00binary\n\xff\xfe\n", b"\xff\xfe\x00binary\nplain\n");
+    run_with(&["produce", TOPIC, "-p", "0", "-b", &bootstrap], unmarked).succeeded();
+    run_with(&["produce", TOPIC, "-p", "0", "--raw", "-b", &bootstrap], marked).succeeded();
+    let lines = [&unmarked[..], marked].concat();
     let output = crate::command::tidelog(&["consume", TOPIC, "--until", "end", "-b", &bootstrap])
         .output()
         .unwrap();

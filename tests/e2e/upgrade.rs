@@ -2,10 +2,11 @@
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::command::{BINARY, Ended, run};
+use crate::command::{BINARY, Ended, run, run_command};
 use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on};
 use crate::witness::Witness;
 
@@ -23,33 +24,43 @@ pub(crate) struct Mixed {
 
 impl Mixed {
     /// Starts the release on all brokers, and creates the topic.
-    pub(crate) async fn start(settings: &str) -> Self {
+    async fn start(settings: &str) -> Self {
+        let mut mixed = Self::prepare(settings).await;
+        mixed.stage.start_all().await;
+        mixed.stage.create_topic().await;
+        mixed
+    }
+
+    /// Installs the release, and starts no broker.
+    pub(crate) async fn prepare(settings: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let installed = dir.path().join("tidelog");
         symlink(released(), &installed).unwrap();
-        let mut stage = Stage::with(3, |setup| {
+        let stage = Stage::with(3, |setup| {
             setup.binary.clone_from(&installed);
             setup.settings = settings.parse().unwrap();
         })
         .await;
-        stage.start_all().await;
-        stage.create_topic().await;
         Self { stage, installed, _dir: dir }
+    }
+
+    pub(crate) fn install(&self, binary: &Path) {
+        std::fs::remove_file(&self.installed).unwrap();
+        symlink(binary, &self.installed).unwrap();
     }
 
     /// Starts the brokers that are down with `binary`.
     pub(crate) async fn start_with(&mut self, binary: &Path) {
-        std::fs::remove_file(&self.installed).unwrap();
-        symlink(binary, &self.installed).unwrap();
+        self.install(binary);
         self.stage.start_all().await;
     }
 
-    pub(crate) fn tidelog(&self, args: &[&str]) -> Ended {
+    fn tidelog(&self, args: &[&str]) -> Ended {
         let bootstrap = self.stage.cluster.bootstrap().join(",");
         run(&[args, &["-b", &bootstrap]].concat()).succeeded()
     }
 
-    pub(crate) fn wait_until_dispensable(&self, id: u32) {
+    fn wait_until_dispensable(&self, id: u32) {
         self.tidelog(&["cluster", "can-stop", &id.to_string(), "--wait", "1m"]);
     }
 
@@ -102,4 +113,27 @@ async fn brokers_of_two_versions_fail_over_without_waiting_for_a_lease() {
         mixed.start_with(binary).await;
     }
     mixed.stage.audit(load, &acks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a released binary in TIDELOG_E2E_RELEASED; .ci/full builds it"]
+async fn the_compiled_client_of_the_release_works_with_this_build() {
+    let stage = Stage::ready().await;
+    let bootstrap = stage.cluster.bootstrap().join(",");
+    let old = |line: &str, input: &[u8]| {
+        let mut command = Command::new(released());
+        command.args(line.split(' ')).args(["-b", &bootstrap]).env("TIDELOG_CONFIG", "/nowhere");
+        run_command(command, input).succeeded().stdout
+    };
+    old("demo --existing --records 5000", b"");
+    old("produce orders -p 0", b"first\nsecond\n");
+    old("group seek billing --topic orders --to start --yes", b"");
+    assert_eq!(old("consume orders -g billing -n 2", b""), "first\nsecond\n");
+    old("queue create jobs", b"");
+    old("queue send jobs delayed --delay 1s", b"");
+    assert_eq!(old("queue receive jobs --wait 30s", b""), "delayed\n");
+    old("topic create users -c cleanup.policy=compact -c key.index=true", b"");
+    old("produce users -k ada", b"one\n");
+    assert_eq!(old("key get users ada", b""), "one\n");
+    old("cluster health --exit-when-healthy", b"");
 }

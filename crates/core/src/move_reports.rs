@@ -13,12 +13,13 @@ use crate::{Error, limits};
 
 /// An empty report. `id` tells the moves of one `source` apart.
 pub(crate) fn new(path: Path, source: impl ToString, id: u128, time: Timestamp) -> MoveReport {
-    let mut report = MoveReport::default();
-    report.command = command(path).to_owned();
-    report.source = source.to_string();
-    report.id = id;
-    report.time = time;
-    report
+    MoveReport {
+        command: command(path).to_owned(),
+        source: source.to_string(),
+        id,
+        time,
+        ..MoveReport::default()
+    }
 }
 
 /// The stored reports of some paths, oldest first.

@@ -25,7 +25,6 @@ async fn records_that_are_only_in_a_stored_journal_are_read() {
     }
 }
 
-
 async fn check(stored: &Path, mut stage: Stage) {
     let holders: Vec<_> = files(stored).into_iter().filter(|it| holds(it, RECORDS[0])).collect();
     assert!(holders.len() == 1 && is_journal(&holders[0]), "{holders:?}");

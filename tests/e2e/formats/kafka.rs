@@ -206,6 +206,7 @@ fn commit(client: &mut KafkaClient, group: &str, member: Member, topic: &str) {
         committed_offset: 1,
         committed_leader_epoch: 1,
         committed_metadata: Some("checkpoint 7".to_owned()),
+        ..Default::default()
     }];
     let request = OffsetCommitRequest {
         group_id: group.to_owned(),

@@ -1,11 +1,10 @@
 //! Which produced batches a broker accepts, corrects and rejects.
 
 use bytes::Bytes;
-use tidelog_broker::{Environment, Software};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, FetchRecordsRequest, FetchRecordsResponse};
 use tidelog_types::batch::{Builder, CRC_FROM, Codec, HEADER_BYTES, NewRecord};
-use tidelog_types::{ErrorCode, FeatureLevels, Timestamp};
+use tidelog_types::{ErrorCode, Timestamp};
 
 use crate::cluster::Cluster;
 use crate::records::{Produce, batch};

@@ -1,7 +1,7 @@
 //! The console's host check. `tests/compat/console` tests its pages in a browser.
 
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Broker, Config, Environment};
+use tidelog_broker::{Broker, Environment};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cluster::Cluster;

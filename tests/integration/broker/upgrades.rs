@@ -6,8 +6,8 @@ use std::time::Duration;
 use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, Config, Environment, Software};
 use tidelog_proto::v1::{
-    DescribeClusterRequest, DescribeClusterResponse, Error,
-    FinalizeUpgradeRequest, FinalizeUpgradeResponse,
+    DescribeClusterRequest, DescribeClusterResponse, Error, FinalizeUpgradeRequest,
+    FinalizeUpgradeResponse,
 };
 use tidelog_types::{ErrorCode, FeatureLevel, FeatureLevels};
 use tokio::time::timeout;
@@ -104,7 +104,10 @@ async fn the_level_is_raised_once_every_broker_supports_it_and_not_before() {
 
     let would = finalize(&cluster, 0, true).await.unwrap();
     assert_eq!((would.previous_level, would.level), (26, 27));
-    assert_eq!(would.features.iter().map(|f| f.name.as_str()).collect::<Vec<_>>(), ["safe-defaults"]);
+    assert_eq!(
+        would.features.iter().map(|f| f.name.as_str()).collect::<Vec<_>>(),
+        ["safe-defaults"]
+    );
     assert_eq!(described(&cluster, 2).await.feature_level, 26, "that was a rehearsal");
     let raised = finalize(&cluster, 0, false).await.unwrap();
     assert_eq!((raised.previous_level, raised.level), (26, 27));
@@ -191,4 +194,3 @@ async fn a_broker_that_does_not_support_the_level_cannot_join() {
     assert_eq!(described(&cluster, 1).await.brokers.len(), 3, "it was given no incarnation");
     cluster.stop_all().await;
 }
-

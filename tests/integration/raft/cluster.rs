@@ -689,7 +689,6 @@ impl Cluster {
                 }
                 Ok(_) | Err(MemberError::NotLeader) => {}
                 Err(MemberError::Failed(why)) => assert!(Instant::now() < deadline, "{why}"),
-                Err(other) => panic!("{other}"),
             }
             assert!(Instant::now() < deadline, "not there: {:?}", self.statuses());
             sleep(Duration::from_millis(5)).await;

@@ -86,7 +86,7 @@ async fn disk_reads_are_throttled_during_foreground_writes() {
     let read = async || {
         let mut pause = ReadPause::default();
         let read = stored.read_shared(&mut pause, Offset::ZERO, 1 << 20).await.unwrap();
-        (read.batches.len(), pause != ReadPause::default())
+        (read.len(), pause != ReadPause::default())
     };
     assert_eq!(read().await, (3, false));
 

@@ -106,14 +106,17 @@ fn instance(member: &str) -> Option<tidelog_types::InstanceId> {
 }
 
 fn join_with(member: &str, is_new: bool, protocols: &[&str], metadata: &[u8]) -> KafkaCommand {
-    let mut settings = ClassicSettings::default();
-    settings.instance = instance(member);
-    settings.client_id = "svc".into();
-    settings.client_host = "/127.0.0.1".into();
-    settings.session_timeout = Duration::from_secs(10);
-    settings.rebalance_timeout = Duration::from_secs(3_600);
-    settings.protocols =
-        protocols.iter().map(|it| ((*it).to_owned(), Bytes::copy_from_slice(metadata))).collect();
+    let settings = ClassicSettings {
+        instance: instance(member),
+        client_id: "svc".into(),
+        client_host: "/127.0.0.1".into(),
+        session_timeout: Duration::from_secs(10),
+        rebalance_timeout: Duration::from_secs(3_600),
+        protocols: protocols
+            .iter()
+            .map(|it| ((*it).to_owned(), Bytes::copy_from_slice(metadata)))
+            .collect(),
+    };
     KafkaCommand::ClassicJoin {
         member: id(member),
         is_new,

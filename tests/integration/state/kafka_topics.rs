@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tidelog_state::metadata::{
     AssignmentTarget, BrokerSpec, ClusterId, Command, ConfigChange, ConfigScope, ConfigSource,
-    ConfigSpec, Machine, Outcome, Reply, Software, Topic,
+    ConfigSpec, Machine, Outcome, Reply, Software,
 };
 use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp, TopicId,

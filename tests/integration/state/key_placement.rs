@@ -1,6 +1,6 @@
 //! Which topics are known to have each key in its partition, and which changes they refuse.
 
-use tidelog_state::metadata::{Command, ConfigChange, ConfigScope, Topic};
+use tidelog_state::metadata::{Command, ConfigChange, ConfigScope};
 use tidelog_types::partitioner::KeyHash;
 use tidelog_types::{ErrorCode, FeatureLevel};
 
@@ -109,7 +109,7 @@ fn an_indexed_topic_keeps_its_hash_and_its_partition_count() {
 
 #[test]
 fn the_bytes_of_a_confirmation_stay_the_same() {
-    let topic = created(&[INDEXED]).0.topic(TOPIC).unwrap().encode();
-    let text = [hex(&confirm("crc32").encode()), hex(&topic)].join("\n");
+    let snapshot = created(&[INDEXED]).0.encode();
+    let text = [hex(&confirm("crc32").encode()), hex(&snapshot)].join("\n");
     crate::golden::check("bytes/metadata_key_placement.hex", &text);
 }

@@ -18,10 +18,12 @@ fn command(change: MirrorChange) -> Command {
 }
 
 fn put() -> Command {
-    let mut settings = MirrorSettings::default();
-    settings.source_cluster = "east".into();
-    settings.topics = "se.*".into();
-    settings.copies_users = true;
+    let settings = MirrorSettings {
+        source_cluster: "east".into(),
+        topics: "se.*".into(),
+        copies_users: true,
+        ..MirrorSettings::default()
+    };
     command(MirrorChange::Put(settings))
 }
 
@@ -142,8 +144,7 @@ fn a_mirror_that_is_created_again_keeps_its_copies_but_no_consent() {
 fn a_standby_leaves_the_next_schema_ids_to_its_source_before_and_after_any_promotion() {
     for promotion in [None, Some(promote(100)), Some(promote(0))] {
         let mut cluster = Cluster::at(FeatureLevel::FAILOVERS);
-        let mut settings = MirrorSettings::default();
-        settings.copies_schemas = true;
+        let settings = MirrorSettings { copies_schemas: true, ..MirrorSettings::default() };
         let setup = [
             command(MirrorChange::Put(settings)),
             create_topic(),
@@ -204,9 +205,11 @@ fn clusters_that_mirror_each_other_take_different_schema_ids() {
     // The own id is 1.
     for (peer, expected) in [(0, [100_008, 100_010]), (2, [100_009, 100_011])] {
         let mut cluster = Cluster::at(FeatureLevel::REPORTS);
-        let mut settings = MirrorSettings::default();
-        settings.copies_schemas = true;
-        settings.source_cluster = ClusterId(peer).to_string();
+        let settings = MirrorSettings {
+            copies_schemas: true,
+            source_cluster: ClusterId(peer).to_string(),
+            ..MirrorSettings::default()
+        };
         cluster.apply(&command(MirrorChange::Put(settings))).unwrap();
         cluster.apply(&command(MirrorChange::ReserveSchemaIds(7))).unwrap();
         let ids = [1, 2].map(|guid| {
@@ -224,11 +227,13 @@ fn clusters_that_mirror_each_other_take_different_schema_ids() {
 
 #[test]
 fn reports_seeds_and_exclusions_need_their_level_and_keep_their_bytes() {
-    let mut settings = MirrorSettings::default();
-    settings.excluded_topics = "scratch".into();
-    let mut report = MoveReport::default();
-    report.source = "old".into();
-    report.complete_to = Some(Timestamp(5));
+    let settings =
+        MirrorSettings { excluded_topics: "scratch".into(), ..MirrorSettings::default() };
+    let mut report = MoveReport {
+        source: "old".into(),
+        complete_to: Some(Timestamp(5)),
+        ..MoveReport::default()
+    };
     report.groups_ahead.insert("billing".into());
     let id = TOPIC.to_string();
     let commands = [

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_state::metadata::plan::{
-    Facts, Proposal, plan_evacuation, plan_rebalance, plan_replication_factor,
+    Facts, Proposal, forecast, plan_evacuation, plan_rebalance, plan_replication_factor,
 };
 use tidelog_state::metadata::{
     BrokerSpec, ClusterId, Command, LeaderReport, Machine, Partition, RebuildForecast, Rejection,
-    forecast_rebuild,
 };
 use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, Incarnation, LogIndex, LogPosition, RaftGroupId, Term,
@@ -78,6 +77,14 @@ fn rebalance(machine: &Machine, bytes: &BTreeMap<RaftGroupId, u64>) -> Proposal 
 
 fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, live: &BTreeSet<BrokerId>) -> Proposal {
     plan_evacuation(machine, &Facts { written_off: from.clone(), ..facts(live, &BTreeMap::new()) })
+}
+
+fn forecast_loss(
+    machine: &Machine,
+    lost: &BTreeSet<BrokerId>,
+    live: &BTreeSet<BrokerId>,
+) -> BTreeMap<BrokerId, RebuildForecast> {
+    forecast(machine, &Facts { lost: lost.clone(), ..facts(live, &BTreeMap::new()) })
 }
 
 /// Applies the moves, and checks that the proposal has predicted each broker's replicas.
@@ -204,7 +211,7 @@ fn ids(ids: &[u32]) -> BTreeSet<BrokerId> {
 fn the_forecast_says_where_replicas_go_or_why_they_cannot() {
     let four = cluster(&[None; 4], &[8], &[]);
     let live = ids(&[1, 2, 3]);
-    let told = forecast_rebuild(&four, &ids(&[4]), &live, &live);
+    let told = forecast_loss(&four, &ids(&[4]), &live);
     let told = &told[&BrokerId(4)];
     assert_eq!((told.replicas, told.moving), (6, 0));
     assert_eq!(told.onto.values().sum::<u32>(), 6, "{told:?}");
@@ -212,13 +219,13 @@ fn the_forecast_says_where_replicas_go_or_why_they_cannot() {
 
     // Every other broker already has a replica of each partition.
     let three = cluster(&[None; 3], &[5], &[]);
-    let told = forecast_rebuild(&three, &ids(&[3]), &ids(&[1, 2]), &ids(&[1, 2]));
+    let told = forecast_loss(&three, &ids(&[3]), &ids(&[1, 2]));
     let expected = RebuildForecast { replicas: 5, without_place: 5, ..RebuildForecast::default() };
     assert_eq!(told[&BrokerId(3)], expected);
 
     // A broker could take the replicas, but the partitions have no quorum to move them.
     let five = cluster(&[None; 3], &[5], &[None, None]);
-    let told = forecast_rebuild(&five, &ids(&[2, 3]), &ids(&[1, 4, 5]), &ids(&[1, 4, 5]));
+    let told = forecast_loss(&five, &ids(&[2, 3]), &ids(&[1, 4, 5]));
     let expected = RebuildForecast { replicas: 5, without_quorum: 5, ..RebuildForecast::default() };
     assert_eq!(told, [(BrokerId(2), expected.clone()), (BrokerId(3), expected)].into());
 }
@@ -227,7 +234,7 @@ fn the_forecast_says_where_replicas_go_or_why_they_cannot() {
 fn the_forecast_matches_the_plan() {
     let before = cluster(&[None; 4], &[7, 5], &[None]);
     let (from, live) = (ids(&[2]), ids(&[1, 3, 4, 5]));
-    let told = forecast_rebuild(&before, &from, &live, &live);
+    let told = forecast_loss(&before, &from, &live);
     let after = apply(&before, evacuate(&before, &from, &live));
     let grown = |id: &BrokerId| {
         let held = |machine: &Machine| counts(machine, <[_]>::to_vec)[id.0 as usize - 1];
@@ -237,7 +244,7 @@ fn the_forecast_matches_the_plan() {
     let expected = expected.into_iter().filter(|(_, more)| *more > 0).collect();
     assert_eq!(told[&BrokerId(2)].onto, expected);
     // The broker's replicas have a new target but have not moved yet.
-    let told = &forecast_rebuild(&after, &from, &live, &live)[&BrokerId(2)];
+    let told = &forecast_loss(&after, &from, &live)[&BrokerId(2)];
     assert_eq!(told.moving, counts(&before, <[_]>::to_vec)[1] as u32);
     assert_eq!(told.replicas, 0);
 }

@@ -23,11 +23,12 @@ fn set(revision: u64, mode: WriteMode, gap: u64) -> ModeCommand {
 }
 
 fn checkpoint() -> ModeCommand {
-    let mut source = SourceCheckpoint::default();
-    source.end = Offset(30);
-    source.caught_up = Some(Timestamp(5));
-    source.lost = Some((Offset(0)..Offset(10), Timestamp(6)));
-    source.stop = "corrupt".into();
+    let source = SourceCheckpoint {
+        end: Offset(30),
+        caught_up: Some(Timestamp(5)),
+        lost: Some((Offset(0)..Offset(10), Timestamp(6))),
+        stop: "corrupt".into(),
+    };
     ModeCommand::Checkpoint(1, source)
 }
 

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+use tidelog_broker::Broker;
 use tidelog_broker::config::{ByteSize, Config, HostPort, InitialBroker, Span};
-use tidelog_broker::{Broker, Config};
 use tidelog_log::sim::CrashPlan;
 use tidelog_types::BrokerId;
 use turmoil::Sim;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
-use tidelog_raft::{Executor, InlineExecutor, Job, RecoveryEvent, SimulationHooks};
+use tidelog_raft::{RecoveryEvent, SimulationHooks};
 
 /// While duplication is on, one in this many requests is duplicated.
 const ONE_IN: u64 = 4;

@@ -115,7 +115,6 @@ impl TornTailWaits {
                     self.awaited.extend(absent.iter().map(|voter| voter.broker));
                 }
             }
-            _ => {}
         }
     }
 

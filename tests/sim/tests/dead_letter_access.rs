@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tidelog_broker::config::{AuthorizationMode, Config, HostPort, InitialBroker, TokenHash};
-use tidelog_broker::{Broker, Config, Environment};
+use tidelog_broker::{Broker, Environment};
 use tidelog_client::queue::{Binding, Destination, ExchangeSettings, Message, QueueChange};
 use tidelog_client::{BrokerId, Client, Credentials};
 use tidelog_types::acl::{Acl, AclOperation, Permission, ResourceType};

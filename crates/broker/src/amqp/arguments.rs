@@ -55,8 +55,7 @@ pub(super) struct Flags {
 }
 
 pub(super) fn queue_settings(flags: Flags, arguments: &Table) -> Result<QueueSettings, Fault> {
-    let mut settings = QueueSettings::default();
-    settings.auto_delete = flags.auto_delete;
+    let mut settings = QueueSettings { auto_delete: flags.auto_delete, ..QueueSettings::default() };
     let (mut exchange, mut routing_key, mut redeliveries) = (None, None, None);
     for (name, value) in extensions(arguments) {
         match (name, value.as_text()) {

@@ -92,9 +92,11 @@ pub(crate) fn text_record(
     }
     let table =
         headers.iter().map(|(name, value)| (*name, Value::String((*value).to_owned().into())));
-    let mut properties = Properties::default();
-    properties.headers = (!headers.is_empty()).then(|| table.collect());
-    properties.delivery_mode = Some(PERSISTENT);
+    let properties = Properties {
+        headers: (!headers.is_empty()).then(|| table.collect()),
+        delivery_mode: Some(PERSISTENT),
+        ..Properties::default()
+    };
     to_record(exchange, routing_key, &properties, properties.encode(), body.to_owned().into())
         .map_err(|_| invalid("the message's properties are invalid"))
 }
@@ -182,11 +184,12 @@ fn with_real_headers(mut stored: Properties, record: &Record) -> Properties {
 
 /// The properties of a record that another protocol has written.
 fn foreign_properties(record: &Record) -> Properties {
-    let mut properties = Properties::default();
-    properties.headers = Some(foreign_headers(record.headers.iter()).collect());
-    properties.delivery_mode = Some(PERSISTENT);
-    properties.priority = text_header(record, queue::PRIORITY).and_then(|text| text.parse().ok());
-    properties
+    Properties {
+        headers: Some(foreign_headers(record.headers.iter()).collect()),
+        delivery_mode: Some(PERSISTENT),
+        priority: text_header(record, queue::PRIORITY).and_then(|text| text.parse().ok()),
+        ..Properties::default()
+    }
 }
 
 fn foreign_headers<'a>(

@@ -103,17 +103,18 @@ fn page(
 /// Unlike in `Metadata`, a partition without a leader has no error code.
 fn describe_partition((index, layout): (i32, PartitionLayout)) -> ResponsePartition {
     let ids = |brokers: Vec<BrokerId>| brokers.into_iter().map(node_id).collect();
-    let mut partition = ResponsePartition::default();
-    partition.partition_index = index;
-    partition.leader_id = layout.leader.map_or(-1, node_id);
-    partition.leader_epoch = layout.leader_epoch.unwrap_or(-1);
-    partition.replica_nodes = ids(layout.replicas);
-    partition.isr_nodes = ids(layout.live_voters);
-    partition.offline_replicas = ids(layout.offline);
-    // Raft has no eligible leader replicas. The lists are empty, because the Java client fails on null.
-    partition.eligible_leader_replicas = Some(Vec::new());
-    partition.last_known_elr = Some(Vec::new());
-    partition
+    ResponsePartition {
+        partition_index: index,
+        leader_id: layout.leader.map_or(-1, node_id),
+        leader_epoch: layout.leader_epoch.unwrap_or(-1),
+        replica_nodes: ids(layout.replicas),
+        isr_nodes: ids(layout.live_voters),
+        offline_replicas: ids(layout.offline),
+        // Raft has no eligible leader replicas. The lists are empty, because the Java client fails on null.
+        eligible_leader_replicas: Some(Vec::new()),
+        last_known_elr: Some(Vec::new()),
+        ..ResponsePartition::default()
+    }
 }
 
 fn failed(name: String, error_code: i16) -> ResponseTopic {

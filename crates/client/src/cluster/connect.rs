@@ -21,7 +21,6 @@ impl Cluster {
             Some(described) => described,
             None => self.describe_bootstrap().await.unwrap_or_default(),
         };
-        // Brokers of earlier releases don't check the id themselves.
         match &self.config.cluster_id {
             Some(expected) if *expected != found.cluster_id => {
                 Err(Error::OtherCluster { expected: expected.clone(), found: found.cluster_id })

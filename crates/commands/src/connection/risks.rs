@@ -1,7 +1,7 @@
 //! Shows the cluster's preview of a change, and asks for confirmation.
 
+use tidelog_client::Client;
 use tidelog_client::preview::{ChangeSet, Risk};
-use tidelog_client::{Client, ErrorCode};
 
 use crate::terminal::{Failure, Globals, confirm, is_interactive, plural, warn};
 

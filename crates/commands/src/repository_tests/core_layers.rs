@@ -67,7 +67,7 @@ const LAYERS: &[&[&str]] = &[
 const SHARED: [&str; 2] = ["Core", "Error"];
 
 /// The methods of `tidelog_raft::Partition` that read its log or propose records.
-const LOG_ACCESS: [&str; 14] = [
+const LOG_ACCESS: [&str; 13] = [
     ".read_remote(",
     ".read_shared(",
     "partition.read(",

@@ -5,8 +5,8 @@ use tidelog_state::metadata::check_levels;
 use tidelog_types::FeatureLevel;
 
 use super::handshake::Handshake;
-use super::raise::SERVES_FROM;
 use crate::config::Config;
+use crate::operations::raise::SERVES_FROM;
 use crate::startup_error::FormationError;
 
 /// Fails if this broker does not support the cluster's feature level. Such a broker could not read

@@ -4,7 +4,7 @@
 //! with their `contacts` in a `handshake` before any Raft message, so a broker with a wiped disk
 //! never votes under its old identity. Then `run` opens the metadata Raft group and starts the
 //! background tasks, `registry` publishes the broker's addresses, and `data_dir` guards its files.
-//! A cluster with the data of an older release serves only after the `raise`.
+//! A cluster with the data of an older release serves only after the [raise](crate::operations::raise).
 
 mod contacts;
 mod data_dir;
@@ -13,7 +13,6 @@ mod formation;
 pub(crate) mod handshake;
 mod join;
 mod levels;
-pub(crate) mod raise;
 mod registry;
 mod replacement;
 mod run;

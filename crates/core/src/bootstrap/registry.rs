@@ -13,13 +13,13 @@ use tracing::{info, warn};
 
 use super::contacts::Responses;
 use super::handshake::Handshake;
-use super::raise::SERVES_FROM;
 use super::{formation, levels};
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
 use crate::endpoint::ListenerId;
 use crate::environment::Environment;
 use crate::identity::{FIRST_INCARNATION, Identity};
+use crate::operations::raise::SERVES_FROM;
 
 /// The delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -19,7 +19,7 @@ use tracing::{error, warn};
 
 use super::formation::{Bootstrapped, bootstrap, is_founder};
 use super::registry::{self, Advertised};
-use super::{data_dir, handshake, join, raise};
+use super::{data_dir, handshake, join};
 use crate::clients::arbiter::Arbiter;
 use crate::cluster::connections::Peers;
 use crate::cluster::view::View;
@@ -29,6 +29,7 @@ use crate::controller::{balancer, voters};
 use crate::core::Core;
 use crate::endpoint::Endpoint;
 use crate::identity::Identity;
+use crate::operations::raise;
 use crate::replicas::{leaders, reassignment, reconcile, repair};
 use crate::security::{self};
 use crate::startup_error::RunError;

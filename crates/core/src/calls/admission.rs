@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::config::AuthorizationMode;
 use crate::{
-    Account, Budget, Core, Error, GaugeGuard, Limit, READ_BYTES_MIN, Reservation, Session, limits,
+    Account, Core, Error, GaugeGuard, Limit, READ_BYTES_MIN, Reservation, Session, limits,
 };
 
 impl Core {

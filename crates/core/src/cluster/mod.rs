@@ -149,7 +149,7 @@ impl Cluster {
         Arc::clone(&self.machine.borrow())
     }
 
-    /// Whether the broker waits for the cluster's [raise](crate::bootstrap::raise).
+    /// Whether the broker waits for the cluster's [raise](crate::operations::raise).
     pub(crate) fn is_held(&self) -> bool {
         // Empty metadata has the lowest level too, but is only waiting to be formed or replayed.
         let machine = self.machine.borrow();

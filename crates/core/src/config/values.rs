@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde::{Serialize, Serializer};
 use tidelog_types::BrokerId;
 
 use super::text::expand_home;
@@ -41,19 +40,6 @@ pub(super) fn toml_list(items: &[impl ToString]) -> toml::Value {
 pub(super) fn within<T: Value + PartialOrd>(value: &T, least: &str, most: &str) -> bool {
     T::read(least).as_ref() <= Some(value) && Some(value) <= T::read(most).as_ref()
 }
-
-/// Serializes each type as its `Display` text.
-macro_rules! serialize_as_text {
-    ($($type:ty),*) => {$(
-        impl Serialize for $type {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_str(self)
-            }
-        }
-    )*};
-}
-
-serialize_as_text!(ByteSize, Span, HostPort, InitialBroker);
 
 /// A number of bytes, shown with a binary unit: `64MiB`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -335,8 +321,7 @@ impl Value for Vec<HostPort> {
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident: $type:literal { $($(#[$word_doc:meta])* $variant:ident = $word:literal,)* }) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-        #[serde(rename_all = "snake_case")]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum $name {
             $($(#[$word_doc])* $variant,)*
         }

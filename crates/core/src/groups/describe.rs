@@ -151,12 +151,8 @@ impl Call for DescribeGroupRequest {
         let confirmed = led.coordinator.linearize().await;
         confirmed.map_err(|err| command_error(led, group, err))?;
         let known = led.coordinator.group(group.as_str()).ok_or_else(|| group_not_found(group))?;
-        // Give the coordinator's address on the client listener. A forwarded call arrives on the
-        // internal listener, whose address is of no use to the client. The forwarding broker replaces it
-        // in `locate`, but one of an older version passes it on as it is.
+        // `locate` adds the address, for the caller's listener.
         let coordinator = led.cluster.leader_hint(led.coordinator.id());
-        let coordinator =
-            coordinator.map(|hint| led.cluster.locate(hint, &Endpoint::Client.into()));
         Ok(DescribeGroupResponse {
             group_id: group.to_string(),
             state: state(&known).into(),

@@ -45,7 +45,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tidelog_raft::Throttle;
-use tidelog_state::metadata::Ledger;
 use tidelog_types::RaftGroupId;
 use tokio::sync::Semaphore;
 

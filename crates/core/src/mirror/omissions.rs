@@ -9,7 +9,7 @@ use tidelog_types::inventory::{Kind, Path};
 use super::ledger;
 use crate::cluster::Cluster;
 use crate::request::at_most;
-use crate::{Core, Error, invalid};
+use crate::{Error, invalid};
 
 /// What can precede the colon in an item.
 const ITEM_TYPES: [&str; 10] = [
@@ -186,12 +186,7 @@ pub(super) fn check_items(items: &[String]) -> Result<(), Error> {
 }
 
 /// Records an operator's consent to checked items.
-pub(super) async fn accept(
-    core: &Core,
-    cluster: &Cluster,
-    name: &str,
-    items: &[String],
-) -> Result<(), Error> {
+pub(super) async fn accept(cluster: &Cluster, name: &str, items: &[String]) -> Result<(), Error> {
     let known = cluster.machine().ledger(name).section(Section::Accepted).count();
     at_most(known + items.len(), ACCEPTED_MAX, "accepted items")?;
     ledger::record(cluster, name, Section::Accepted, ledger::added(items.to_vec())).await

@@ -11,7 +11,6 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{Instant, sleep};
 
-use super::ledger;
 use super::omissions::Omission;
 use super::source::says_gone;
 use crate::Core;

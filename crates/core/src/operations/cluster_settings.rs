@@ -44,7 +44,7 @@ impl Session {
         let command = Command::SetClusterSettings { changes };
         let cluster = self.core.cluster()?;
         cluster.catch_up(deadline).await?;
-        // Keep the command out of the log below its feature level. An older broker could not decode it.
+        // The metadata log also stores rejected commands, so check this one first.
         let (_, changed) =
             cluster.machine().preview(&command, self.core.now()).map_err(rejected)?;
         if !request.validate_only {

@@ -6,8 +6,8 @@ use tidelog_types::{BrokerId, ErrorCode, FEATURES, FeatureLevel};
 use tokio::time::Instant;
 use tracing::info;
 
+use super::raise::{self, SERVES_FROM};
 use crate::auth::{Operation, Resource};
-use crate::bootstrap::raise::{self, SERVES_FROM};
 use crate::cluster::{Cluster, rejected, unexpected};
 use crate::request::{admin_deadline, invalid, unknown_broker};
 use crate::{Core, Session};

@@ -11,9 +11,9 @@ use tidelog_types::{NodeId, PartitionId, RaftGroupId, plural};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use super::raise;
 use super::replacement::with_replacements;
 use crate::auth::{Operation, Resource};
-use crate::bootstrap::raise;
 use crate::cluster::{Cluster, Phase};
 use crate::queues::health::route_warnings;
 use crate::replicas::availability::Availability;

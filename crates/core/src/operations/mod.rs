@@ -9,6 +9,7 @@ mod moves;
 mod outages;
 pub(crate) mod partitions;
 pub(crate) mod placement;
+pub(crate) mod raise;
 pub(crate) mod rebalance;
 mod recover;
 pub(crate) mod replacement;

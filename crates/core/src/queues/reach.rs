@@ -46,7 +46,6 @@ pub(crate) fn queues_behind<'a>(
             match &binding.destination {
                 Destination::Queue(id) => queues.extend(tables.get(*id)),
                 Destination::Exchange(next) => exchanges.push(next.clone()),
-                _ => {}
             }
         }
     }

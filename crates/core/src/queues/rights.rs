@@ -97,9 +97,7 @@ impl Ends {
                     source: exchange_resource(name),
                     destination: topic(machine.queues().get(*id)?.topic)?,
                 }),
-                _ => None,
             },
-            _ => None,
         }
     }
 
@@ -144,7 +142,6 @@ pub(crate) fn describe(machine: &Machine, route: RouteRef<'_>) -> String {
                     machine.queues().get(*id).map(|queue| format!("queue {:?}", queue.name.name))
                 }
                 Destination::Exchange(name) => Some(format!("exchange {name:?}")),
-                _ => None,
             };
             let key = format!("{:.255}", binding.routing_key);
             format!(

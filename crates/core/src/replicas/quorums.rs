@@ -247,8 +247,8 @@ mod tests {
 
     /// Broker 1 leads. Brokers 2 and 3 have just responded and match up to these indexes.
     fn led_by_1(second: u64, third: u64) -> RaftStatus {
-        let mut status = RaftStatus::default();
-        status.voter_sets = vec![[1, 2, 3].map(node).into()];
+        let mut status =
+            RaftStatus { voter_sets: vec![[1, 2, 3].map(node).into()], ..RaftStatus::default() };
         let committed = LogPosition { term: Term(1), index: LogIndex(10) };
         status.committed = Some(committed);
         for (broker, index) in [(2, second), (3, third)] {
@@ -308,8 +308,7 @@ mod tests {
 
     #[test]
     fn the_only_replica_is_always_needed() {
-        let mut status = RaftStatus::default();
-        status.voter_sets = vec![[node(1)].into()];
+        let status = RaftStatus { voter_sets: vec![[node(1)].into()], ..RaftStatus::default() };
         let alone = needs(&status, 1, &[1]).unwrap();
         assert_eq!(alone, "needs 1 of 1 replicas, but 0 would remain");
     }

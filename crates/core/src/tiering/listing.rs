@@ -123,9 +123,11 @@ mod tests {
 
     #[test]
     fn an_object_with_records_that_no_restore_has_taken_is_kept() {
-        let mut writes = WriteState::default();
-        writes.gaps = [Offset(10)..Offset(50), Offset(100)..Offset(200)].into_iter().collect();
-        writes.handover = Offset(100)..Offset(200);
+        let writes = WriteState {
+            gaps: [Offset(10)..Offset(50), Offset(100)..Offset(200)].into_iter().collect(),
+            handover: Offset(100)..Offset(200),
+            ..WriteState::default()
+        };
         for (why, end, log_start, expected) in [
             ("it was restored", 100, 0, false),
             ("it was uploaded after the restore", 101, 0, true),

@@ -63,7 +63,6 @@ pub(super) async fn describe_local(
                 }))
             }
             Participant::Group(name) => response.group_ids.push(name.to_string()),
-            _ => {}
         }
     }
     response.partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
@@ -202,7 +201,6 @@ pub(super) fn listing(
         Phase::Prepare(_) => TransactionState::PrepareAbort,
         Phase::Complete(result) if result.is_commit() => TransactionState::CompleteCommit,
         Phase::Complete(_) => TransactionState::CompleteAbort,
-        _ => TransactionState::Unspecified,
     };
     TransactionListing {
         transactional_id: id.to_string(),

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use tidelog_log::CacheBudget;
 use tidelog_remote::RemoteLog;
 use tidelog_state::partition::{Command, FirstSequence, Transactions, WriteState};
-use tidelog_types::batch::{Batch, Info};
+use tidelog_types::batch::Info;
 use tidelog_types::opaque::Opaque;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tidelog_state::partition::{FirstSequence, Transactions};
 use tidelog_types::Timestamp;
 use tidelog_types::batch::{self, Batch, BatchKind, Info, SharedBatch};

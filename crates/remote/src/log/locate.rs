@@ -53,22 +53,6 @@ impl RemoteLog {
         *self.manifest.locked() = Some((id, manifest));
     }
 
-    /// The data objects that have records in `offsets`.
-    pub async fn rows_in(
-        &self,
-        archive: &Archive,
-        offsets: Range<Offset>,
-    ) -> Result<Vec<Row>, Error> {
-        let mut rows = Vec::new();
-        for row in &self.manifest(archive).await?.rows {
-            if overlaps(&row.extent, &offsets) {
-                rows.extend(self.data_rows(row).await?);
-            }
-        }
-        rows.retain(|row| overlaps(&row.extent, &offsets));
-        Ok(rows)
-    }
-
     /// Returns whether the last manifest in use was not that of `archive`.
     pub(super) fn forget_old_manifest(&self, archive: &Archive) -> bool {
         let current = archive.manifest.map(|(id, _)| id);

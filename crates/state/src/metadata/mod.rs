@@ -111,7 +111,7 @@ pub use mirrors::{
 pub use move_reports::MoveReport;
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
 pub use placement::place;
-pub use plan::{Load, RebuildForecast, forecast_rebuild};
+pub use plan::{Load, RebuildForecast};
 pub use queues::{
     AWAITED_QUEUES_MAX, Amendment, BINDINGS_MAX, Binding, Destination, EXCHANGE_BYTES_MAX,
     EXCHANGES_MAX, Exchange, ExchangeKind, HeaderMatch, Hop, NewQueueTopic, QUEUE_TOPIC_RETENTION,

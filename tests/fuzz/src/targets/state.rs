@@ -113,11 +113,6 @@ pub(super) fn round<T: TaggedLayout + PartialEq + Debug>(
     })
 }
 
-fn machines() -> Vec<metadata::Machine> {
-    let decode = |bytes: &Vec<u8>| metadata::Machine::decode(bytes).expect("golden bytes decode");
-    golden("metadata_snapshot").iter().map(decode).collect()
-}
-
 /// The encodings in all golden files of `tidelog-state` whose names start with `prefix`. A new
 /// command or snapshot version thus becomes a sample as soon as a test pins its bytes.
 pub(super) fn golden(prefix: &str) -> Vec<Vec<u8>> {

@@ -1,7 +1,7 @@
 //! Kafka's admin APIs, over the wire.
 
 use bytes::Buf;
-use tidelog_broker::config::{Config, HostPort};
+use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, ConfigSpec, Environment};
 use tidelog_kafka::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,

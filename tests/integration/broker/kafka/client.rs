@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Broker, Config, Environment};
+use tidelog_broker::{Broker, Environment};
 use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use tidelog_kafka::messages::metadata::MetadataRequestTopic;
 use tidelog_kafka::messages::produce::{

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use tidelog_broker::config::{HostPort, Span};
-use tidelog_broker::{Broker, Config, Environment};
+use tidelog_broker::{Broker, Environment};
 use tidelog_kafka::messages::consumer_group_heartbeat::TopicPartitions;
 use tidelog_kafka::messages::join_group::JoinGroupRequestProtocol;
 use tidelog_kafka::messages::offset_commit::{
@@ -140,6 +140,7 @@ impl Kafka {
             committed_offset: offset,
             committed_leader_epoch: 3,
             committed_metadata: Some("note".into()),
+            ..Default::default()
         };
         let request = OffsetCommitRequest {
             group_id: GROUP.into(),

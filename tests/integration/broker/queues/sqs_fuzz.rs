@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Broker, Config, Environment};
+use tidelog_broker::{Broker, Environment};
 
 use super::sqs_client::{arn, call};
 use crate::cluster::Cluster;

@@ -3,7 +3,7 @@
 use std::ops::{Deref, DerefMut};
 
 use tidelog_broker::config::{AuthorizationMode, HostPort, TokenHash};
-use tidelog_broker::{Broker, Config, Environment};
+use tidelog_broker::{Broker, Environment};
 use tidelog_kafka::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use hyper_util::rt::TokioIo;
 use tempfile::TempDir;
 use tidelog_broker::config::{ClientAuth, Config, HostPort, ListenerTls, TlsMode};
-use tidelog_broker::{Broker, Config, Environment, StartError};
+use tidelog_broker::{Broker, Environment, StartError};
 use tidelog_tls::{Authority, BrokerName, BrokerTls, ClientTls, KeyFiles, Subject};
 use tidelog_types::BrokerId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,12 +1,10 @@
 //! The fake group service. Every broker acts as the coordinator.
 
-use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::{self, Error, LeaderHint};
 use tidelog_types::{BrokerId, ErrorCode};
-use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
 use super::Broker;
@@ -56,9 +54,6 @@ fn end(state: &mut State, topic: &str, partition: u32) -> Option<u64> {
 
 #[tonic::async_trait]
 impl GroupService for Broker {
-    type SubscribeStream =
-        Pin<Box<dyn Stream<Item = Result<v1::SubscribeResponse, Status>> + Send>>;
-
     async fn heartbeat(
         &self,
         request: Request<v1::HeartbeatRequest>,

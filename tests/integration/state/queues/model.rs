@@ -127,7 +127,6 @@ impl Job {
                 self.failures += 1;
                 self.die(DeathReason::Rejected, rules);
             }
-            other => panic!("unknown action {other:?}"),
         }
         SettleOutcome::Applied
     }
@@ -405,7 +404,6 @@ fn job_in(backlog: &Backlog, offset: Offset) -> Job {
             EntryState::Leased(until) => Stage::Leased(until.0),
             EntryState::Waiting(until) => Stage::Waiting(until.0),
             EntryState::Dying { reason, .. } => Stage::Dying(*reason),
-            other => panic!("unknown state {other:?}"),
         },
         key: entry.key,
         expires: entry.expires.map(|time| time.0),

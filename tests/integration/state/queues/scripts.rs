@@ -142,7 +142,6 @@ fn show_entry(entry: &Entry) -> String {
         EntryState::Leased(until) => format!("lease {} until {}", entry.lease.0, until.0),
         EntryState::Waiting(until) => format!("waiting until {}", until.0),
         EntryState::Dying { reason, error, .. } => format!("dying, {} {error:?}", reason.name()),
-        other => panic!("unknown state {other:?}"),
     };
     if entry.deliveries > 0 {
         write!(text, ", delivered {}, failed {}", entry.deliveries, entry.failures).unwrap();

@@ -273,6 +273,7 @@ impl Client {
         let request = ApiVersionsRequest {
             client_software_name: "tidelog-sim".to_owned(),
             client_software_version: "1".to_owned(),
+            ..Default::default()
         };
         let open = async {
             let mut connection = Connection::open(&self.network, address, &self.name).await?;

@@ -317,8 +317,12 @@ fn is_skipped(view: &BatchView<'_>, aborted: &mut Vec<AbortedTransaction>) -> bo
 pub(super) async fn list_offset(client: &Client, partition: i32, timestamp: i64) -> Option<Offset> {
     let (address, _) = client.by_leader(&[partition]).await.pop_first()?;
     let (api, current_leader_epoch) = (ApiKey::ListOffsets, client.leader_epoch(partition));
-    let asked =
-        ListOffsetsPartition { partition_index: partition, current_leader_epoch, timestamp };
+    let asked = ListOffsetsPartition {
+        partition_index: partition,
+        current_leader_epoch,
+        timestamp,
+        max_num_offsets: 1,
+    };
     let topics = vec![ListOffsetsTopic { name: client.topic.into(), partitions: vec![asked] }];
     let request = ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics };
     let response = client.call(&address, &request, REQUEST_TIMEOUT).await?;

@@ -340,8 +340,7 @@ impl Channel {
                 "a channel may have one reply consumer, which must not ack",
             ));
         }
-        let mut settings = QueueSettings::default();
-        settings.auto_delete = true;
+        let settings = QueueSettings { auto_delete: true, ..QueueSettings::default() };
         let mut new =
             NewQueue::new(cx.name(&format!("{REPLY_TO}.{}", cx.queues.random_id())), settings);
         new.is_exclusive = true;

@@ -41,8 +41,7 @@ pub(in crate::kafka) async fn create_topics(
             creation_result(cx, topic, result)
         }));
     }
-    let mut response = TaggedResponse::default();
-    response.topics = in_rounds(changes).await;
+    let response = TaggedResponse { topics: in_rounds(changes).await, ..TaggedResponse::default() };
     let created = response.topics.iter().filter(|topic| topic.error_code == code::NONE);
     let created: Vec<_> = created.map(|topic| topic.name.clone()).collect();
     wait_for_leaders(admin, &created).await;

@@ -27,7 +27,7 @@ pub(super) async fn inherited(
     client: &Client,
     defaults: &TopicDefaults,
 ) -> BTreeMap<String, Inherited> {
-    // The caller may not be allowed to read the defaults, and older brokers cannot report them.
+    // The caller may not be allowed to read the defaults.
     let current = client.admin().topic_defaults().await.unwrap_or_default();
     let current = current.iter().map(|config| (config.name.clone(), Inherited::from(config)));
     current.chain(defaults.resulting()).collect()

@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::ConfigSource;
 use tidelog_client::queue::QueueDefinition;
-use tidelog_client::{Client, Error, ErrorCode};
+use tidelog_client::{Client, Error};
 use tidelog_types::AUDIT_TOPIC;
 use tidelog_types::inventory;
 

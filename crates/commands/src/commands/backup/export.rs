@@ -103,7 +103,7 @@ async fn take_snapshots(
     named: &[TopicName],
 ) -> Result<BTreeMap<TopicName, Result<Snapshot, Failure>>, Failure> {
     let version = format_version(client).await?;
-    let targets = match args.dead_letters && version >= 2 {
+    let targets = match args.dead_letters {
         true => DeadLetterQueue::find(client, named).await?,
         false => Vec::new(),
     };
@@ -246,7 +246,7 @@ impl Export<'_> {
             }
             passes.iter().for_each(|pass| ends[pass.index] = pass.end);
         }
-        if self.args.schemas && head.tidelog_backup >= 2 {
+        if self.args.schemas {
             let saved = schema_ids.save(self.client, self.topic, head.tidelog_backup).await;
             (writer.schemas, writer.subjects) = saved.map_err(|failure| {
                 failure

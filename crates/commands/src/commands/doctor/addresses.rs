@@ -201,9 +201,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_broker_alone_on_loopback_is_fine_and_one_of_several_machines_is_not() {
-        let mut config = Config::default();
-        config.broker_id = Some(1);
-        config.initial_brokers = vec!["1@127.0.0.1:7171".parse().unwrap()];
+        let mut config = Config {
+            broker_id: Some(1),
+            initial_brokers: vec!["1@127.0.0.1:7171".parse().unwrap()],
+            ..Config::default()
+        };
         let found = inspect(&config).await;
         assert!(found.iter().all(|finding| finding.level == Level::Ok), "{found:?}");
         config.initial_brokers.push("2@192.0.2.1:7171".parse().unwrap());

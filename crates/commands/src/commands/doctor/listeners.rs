@@ -55,13 +55,13 @@ pub(super) fn inspect(config: &Config, is_running: bool) -> Vec<Finding> {
     let advertised = enabled(config).into_iter().map(|it| (it.name, it.bind_check, it.bind));
     // The clients of these listeners are never redirected, so they advertise no address.
     let others = [
-        (Endpoint::Amqp, "listener amqp", &config.amqp),
-        (Endpoint::Sqs, "listener sqs", &config.sqs),
-        (Endpoint::Console, "listener console", &config.console),
-        (Endpoint::Registry, "listener registry", &config.registry),
+        (Endpoint::Amqp, "listener amqp", &config.amqp.bind),
+        (Endpoint::Sqs, "listener sqs", &config.sqs.bind),
+        (Endpoint::Console, "listener console", &config.console.bind),
+        (Endpoint::Registry, "listener registry", &config.registry.bind),
     ];
     let others =
-        others.into_iter().filter_map(|(name, check, it)| Some((name, check, it.bind.as_ref()?)));
+        others.into_iter().filter_map(|(name, check, bind)| Some((name, check, bind.as_ref()?)));
     let fixed =
         advertised.chain(others).map(|(name, check, bind)| (name.into(), check.to_owned(), bind));
     let networks = config.networks.iter().filter_map(|network| {

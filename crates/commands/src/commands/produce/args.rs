@@ -16,9 +16,10 @@ use crate::terminal::record::{Content, Input};
 #[derive(Args, Debug)]
 #[command(
     after_help = "Each line of stdin is one value. A BOM and the CR of CRLF are dropped, and \
-        UTF-16 is converted to UTF-8; --raw turns that off. `-K :` reads lines as `consume -f \
-        '%k:%v\\n'` prints them. --json reads records as `consume --json`, rpk or `kcat -J` print \
-        them; only \"value\" is required, and null is a tombstone. -K and --json skip blank lines."
+        UTF-16 with a BOM is converted to UTF-8; --raw turns that off. `-K :` reads lines as \
+        `consume -f '%k:%v\\n'` prints them. --json reads records as `consume --json`, rpk or \
+        `kcat -J` print them; only \"value\" is required, and null is a tombstone. -K and --json \
+        skip blank lines."
 )]
 pub(crate) struct ProduceArgs {
     /// Name of the topic

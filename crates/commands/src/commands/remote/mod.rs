@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use tidelog_client::remote::{RemotePartition, RemoteTopic};
-use tidelog_types::{ErrorCode, TopicName, TopicPartition};
+use tidelog_types::{TopicName, TopicPartition};
 use tokio::time::timeout;
 
 use crate::connection::connect;

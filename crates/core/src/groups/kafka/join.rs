@@ -94,13 +94,14 @@ impl Session {
 
 async fn join(group: &LocalGroup<'_>, request: ClassicJoin<'_>) -> Result<JoinOutcome, Error> {
     let ClassicJoin { member, client, protocol_type, .. } = request;
-    let mut settings = ClassicSettings::default();
-    settings.instance = instance_id(member.instance)?;
-    settings.client_id = truncate(client.id, CLIENT_ID_BYTES_MAX).to_owned();
-    settings.client_host = truncate(client.host, CLIENT_ID_BYTES_MAX).to_owned();
-    settings.session_timeout = request.session_timeout;
-    settings.rebalance_timeout = request.rebalance_timeout;
-    settings.protocols = request.protocols;
+    let settings = ClassicSettings {
+        instance: instance_id(member.instance)?,
+        client_id: truncate(client.id, CLIENT_ID_BYTES_MAX).to_owned(),
+        client_host: truncate(client.host, CLIENT_ID_BYTES_MAX).to_owned(),
+        session_timeout: request.session_timeout,
+        rebalance_timeout: request.rebalance_timeout,
+        protocols: request.protocols,
+    };
     settings.check(&protocol_type).map_err(rejected)?;
 
     let (id, is_new) = match (member.id, &settings.instance) {

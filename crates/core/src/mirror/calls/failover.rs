@@ -11,8 +11,8 @@ use super::{names, report, select};
 use crate::cluster::Cluster;
 use crate::mirror::link::{self, find};
 use crate::mirror::omissions::{self, Omission};
+use crate::mirror::status;
 use crate::mirror::sync::rewinds;
-use crate::mirror::{ledger, status};
 use crate::move_reports::to_proto;
 use crate::{Core, Error, invalid, limits};
 

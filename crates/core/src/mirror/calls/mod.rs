@@ -122,7 +122,7 @@ async fn accept(
     find(&machine, name)?;
     let audit = check_consent(session, name, items)?;
     if !request.validate_only {
-        session.audited(audit, omissions::accept(&session.core, cluster, name, items)).await?;
+        session.audited(audit, omissions::accept(cluster, name, items)).await?;
         info!(mirror = name, ?items, "accepted what a mirror leaves out");
     }
     Ok(v1::ChangeMirrorResponse { topics: names(&machine, &machine.mirrors().unpromoted(name)) })
@@ -207,13 +207,14 @@ fn settings_to_proto(settings: &MirrorSettings) -> v1::MirrorSettings {
 }
 
 fn settings_from_proto(wire: v1::MirrorSettings) -> MirrorSettings {
-    let mut settings = MirrorSettings::default();
-    settings.topics = wire.topics;
-    settings.excluded_topics = wire.excluded_topics;
-    settings.groups = wire.groups;
-    settings.copies_schemas = wire.schemas.unwrap_or_default();
-    settings.copies_acls = wire.acls;
-    settings.copies_users = wire.users;
-    settings.has_own_retention = wire.own_retention;
-    settings
+    MirrorSettings {
+        topics: wire.topics,
+        excluded_topics: wire.excluded_topics,
+        groups: wire.groups,
+        copies_schemas: wire.schemas.unwrap_or_default(),
+        copies_acls: wire.acls,
+        copies_users: wire.users,
+        has_own_retention: wire.own_retention,
+        ..MirrorSettings::default()
+    }
 }

@@ -19,7 +19,6 @@ use super::readiness::compare;
 use super::{audit, begin, check_consent, names, report, select};
 use crate::cluster::Cluster;
 use crate::cluster::route::{Policy, Repeat, is_temporary};
-use crate::mirror::ledger;
 use crate::mirror::link::{Link, find};
 use crate::mirror::omissions::{self, Omission};
 use crate::mirror::source::failed;
@@ -81,7 +80,7 @@ async fn on_controller(
     let settings = find(&cluster.machine(), name)?.settings.clone();
     select(&cluster.machine(), name, &request.topics)?;
     if !request.validate_only {
-        omissions::accept(core, cluster, name, &request.accept).await?;
+        omissions::accept(cluster, name, &request.accept).await?;
     }
     let mut response = match request.failover_gap {
         _ if request.compare => return compare(core, cluster, request).boxed().await,

@@ -8,8 +8,8 @@ use tidelog_types::{Timestamp, TopicId};
 
 use crate::cluster::Cluster;
 use crate::mirror::omissions::Omission;
+use crate::mirror::status;
 use crate::mirror::sync::DEFINITIONS_INTERVAL;
-use crate::mirror::{ledger, status};
 use crate::{Core, Error, move_reports};
 
 /// The stored reports of a mirror, oldest first.

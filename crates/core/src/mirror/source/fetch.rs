@@ -148,6 +148,7 @@ pub(in crate::mirror) async fn list_offsets(
             partition_index: at.partition,
             current_leader_epoch: at.leader_epoch,
             timestamp: bound as i64,
+            ..Default::default()
         });
     }
     let topics = topics

@@ -118,7 +118,6 @@ impl Exchanges<'_> {
                     || self.source.topology.is_some() && (self.is_copy(&to) || is_built_in(&to));
                 self.is_copy(from) && is_known && self.may_cut(&to)
             }
-            _ => false,
         }
     }
 

@@ -133,9 +133,10 @@ pub(super) async fn settings(
     if !RULE_SETTINGS.iter().all(|name| has_no_rules(&config[name])) {
         ask_about_rules(run, subject.unwrap_or("*"));
     }
-    let mut settings = SubjectSettings::default();
-    settings.compatibility =
-        config["compatibilityLevel"].as_str().and_then(|level| level.parse().ok());
+    let mut settings = SubjectSettings {
+        compatibility: config["compatibilityLevel"].as_str().and_then(|level| level.parse().ok()),
+        ..SubjectSettings::default()
+    };
     if run.link.is_native() {
         let mode: Value = registry.get(&format!("/mode{suffix}")).await?.unwrap_or_default();
         settings.mode = mode["mode"].as_str().and_then(|mode| mode.parse().ok());

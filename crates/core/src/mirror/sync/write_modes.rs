@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use tidelog_state::metadata::Section;
-use tidelog_types::inventory::Kind;
 use tidelog_types::plural;
 use tidelog_types::sync::MutexExt;
 

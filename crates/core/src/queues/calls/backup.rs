@@ -240,7 +240,6 @@ fn dead_letter_queues(session: &Session, machine: &Machine, queue: &Queue) -> Ve
                         .filter(is_listed)
                         .map(|other| other.name.name.to_string()),
                 ),
-                _ => {}
             }
         }
     }

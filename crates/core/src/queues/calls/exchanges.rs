@@ -13,12 +13,12 @@ use tidelog_types::ErrorCode;
 use super::declare::check_name;
 use super::route_users::Maker;
 use super::{Access, QueueHandle, Queues, Response};
+use crate::Error;
 use crate::auth::{Operation, Resource};
 use crate::config::AuthorizationMode;
 use crate::queues::rights::{Ends, Rights};
 use crate::queues::{Binding, Destination, Exchange, QualifiedName, exchange_resource};
 use crate::security::audit::changes::Change;
-use crate::{Error, invalid};
 
 impl Queues {
     /// Looks up an exchange. Refreshes the metadata before it reports that there is none.
@@ -211,7 +211,6 @@ impl Queues {
                 QueueHandle::new(self, &queue)?.authorize(Access::Send)?;
                 queue.name.clone()
             }
-            _ => return Err(invalid("unknown kind of destination")),
         };
         Ok(Change::new(
             action,

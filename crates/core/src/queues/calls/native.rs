@@ -257,8 +257,8 @@ fn plain_name(what: &str, name: &str) -> Result<QualifiedName, Error> {
 }
 
 pub(super) fn dead_letter_queue(name: QualifiedName, source: &NewQueue) -> NewQueue {
-    let mut settings = QueueSettings::default();
-    settings.dedup_window_ms = Some(DEAD_LETTER_WINDOW_MS);
+    let settings =
+        QueueSettings { dedup_window_ms: Some(DEAD_LETTER_WINDOW_MS), ..QueueSettings::default() };
     let new = NewQueue::new(name, settings);
     // The source's limit can be raised at any time, so only the highest one fits all its records.
     NewQueue {

@@ -69,9 +69,7 @@ impl Maker {
     pub(super) fn requested(session: &Session, user: Option<v1::RouteUser>) -> Result<Self, Error> {
         let Some(v1::RouteUser { name, groups, host }) = user else { return Ok(Self::Caller) };
         let host = (!host.is_empty()).then(|| host.parse()).transpose();
-        let mut user = Delegator::default();
-        user.user = name;
-        user.groups = groups;
+        let mut user = Delegator { user: name, groups, ..Delegator::default() };
         user.host =
             host.map_err(|_| invalid("the host of a route's user must be an IP address"))?;
         Self::named(session, Some(user).filter(|user| !user.user.is_empty()))

@@ -153,31 +153,32 @@ impl SavedQueue {
     }
 
     pub(super) fn settings(&self) -> QueueSettings {
-        let mut settings = QueueSettings::default();
-        settings.lease_ms = self.lease_ms;
-        settings.delivery_limit = self.delivery_limit;
-        settings.backoff_min_ms = self.backoff_min_ms;
-        settings.backoff_max_ms = self.backoff_max_ms;
-        settings.ordered = self.ordered;
-        settings.ttl_ms = self.ttl_ms;
-        settings.discards_expired = self.discards_expired;
-        settings.dead_letter = match self.dead_letter.clone() {
-            Some(SavedTarget::Queue(name)) => DeadLetterTarget::Queue(name),
-            Some(SavedTarget::Exchange { name, routing_key }) => {
-                DeadLetterTarget::Exchange(name, routing_key)
-            }
-            None => DeadLetterTarget::Discard,
+        let mut settings = QueueSettings {
+            lease_ms: self.lease_ms,
+            delivery_limit: self.delivery_limit,
+            backoff_min_ms: self.backoff_min_ms,
+            backoff_max_ms: self.backoff_max_ms,
+            ordered: self.ordered,
+            ttl_ms: self.ttl_ms,
+            discards_expired: self.discards_expired,
+            dead_letter: match self.dead_letter.clone() {
+                Some(SavedTarget::Queue(name)) => DeadLetterTarget::Queue(name),
+                Some(SavedTarget::Exchange { name, routing_key }) => {
+                    DeadLetterTarget::Exchange(name, routing_key)
+                }
+                None => DeadLetterTarget::Discard,
+            },
+            dedup_window_ms: self.dedup_window_ms,
+            length_max: self.length_max,
+            length_bytes_max: self.length_bytes_max,
+            priority_max: self.priority_max.unwrap_or_default(),
+            overflow: if self.rejects_overflow { Overflow::Reject } else { Overflow::DropHead },
+            single_active_consumer: self.single_active_consumer,
+            auto_delete: self.auto_delete,
+            expires_ms: self.expires_ms,
+            read_committed: self.read_committed,
+            ..QueueSettings::default()
         };
-        settings.dedup_window_ms = self.dedup_window_ms;
-        settings.length_max = self.length_max;
-        settings.length_bytes_max = self.length_bytes_max;
-        settings.priority_max = self.priority_max.unwrap_or_default();
-        settings.overflow =
-            if self.rejects_overflow { Overflow::Reject } else { Overflow::DropHead };
-        settings.single_active_consumer = self.single_active_consumer;
-        settings.auto_delete = self.auto_delete;
-        settings.expires_ms = self.expires_ms;
-        settings.read_committed = self.read_committed;
         settings.attributes.clone_from(&self.attributes);
         settings
     }

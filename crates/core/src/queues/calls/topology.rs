@@ -158,7 +158,6 @@ pub(super) fn visible_binding(
             let queue = machine.queues().get(*id)?;
             (queue.name.name.to_string(), machine.topic(queue.topic)?.name.to_string())
         }
-        _ => return None,
     };
     let headers = binding
         .headers

@@ -61,12 +61,12 @@ impl Context {
     /// Describes the records that a queue finds in the log now.
     fn replay(&self, imported_end: Offset) -> Replay {
         let progress = self.partition.watermarks().progress;
-        let mut replay = Replay::default();
-        replay.end = progress.high_watermark;
-        replay.time = self.core.now();
-        replay.compacted_end = progress.compaction.to;
-        replay.imported_end = imported_end;
-        replay
+        Replay {
+            end: progress.high_watermark,
+            time: self.core.now(),
+            compacted_end: progress.compaction.to,
+            imported_end,
+        }
     }
 }
 

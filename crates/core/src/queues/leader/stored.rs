@@ -180,10 +180,7 @@ impl Origin {
     }
 
     fn info(self, offset: Offset) -> RecordInfo {
-        let mut info = RecordInfo::default();
-        info.offset = offset;
-        info.timestamp = self.appended;
-        info
+        RecordInfo { offset, timestamp: self.appended, ..RecordInfo::default() }
     }
 }
 

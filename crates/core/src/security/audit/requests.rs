@@ -145,7 +145,6 @@ impl From<&SecurityChange> for Change {
                     format_configs([(key.name(), value.as_deref())].into_iter()),
                 )
             }
-            other => Self::cluster("ChangeSecurity", format!("{other:?}")),
         }
     }
 }

@@ -144,8 +144,7 @@ impl Leader<'_> {
             let loss = format!("readers stop at offset {}: {err}", self.log_end());
             report::add_losses(&self.cx, self.group(), vec![loss]).await?;
             // The next leader must not take the placeholders for copied records.
-            let mut source = SourceCheckpoint::default();
-            source.stop = err.to_string();
+            let source = SourceCheckpoint { stop: err.to_string(), ..SourceCheckpoint::default() };
             self.partition
                 .change_write_state(&ModeCommand::Checkpoint(RESTORE_REVISION, source))
                 .await
@@ -157,10 +156,12 @@ impl Leader<'_> {
     /// Appends the committed records that the log lacks.
     async fn copy_records(&self, manifest: &Manifest) -> Result<(), StoreError> {
         let id = self.cx.new_id(0, self.term);
-        let mut archive = Archive::default();
-        archive.manifest = Some((id, 0));
-        archive.extent = manifest.extent();
-        archive.adopted = Some((Offset::ZERO, self.term));
+        let archive = Archive {
+            manifest: Some((id, 0)),
+            extent: manifest.extent(),
+            adopted: Some((Offset::ZERO, self.term)),
+            ..Archive::default()
+        };
         let source = RemoteLog::new(Arc::clone(&self.cx.bucket), self.group());
         source.keep_manifest(id, Arc::new(manifest.clone()));
         while self.log_end() < manifest.end() {

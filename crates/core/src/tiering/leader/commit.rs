@@ -35,8 +35,10 @@ impl Leader<'_> {
 
     /// Commits an empty manifest. From then on, compaction keeps the tombstones that are not uploaded.
     pub(super) async fn open_archive(&mut self) -> Result<(), StoreError> {
-        let mut manifest = Manifest::default();
-        manifest.compacted_to = self.partition.watermarks().progress.compaction.tombstones_to;
+        let manifest = Manifest {
+            compacted_to: self.partition.watermarks().progress.compaction.tombstones_to,
+            ..Manifest::default()
+        };
         self.commit(manifest).await?;
         info!(group = %self.group(), "started to upload a partition");
         Ok(())
@@ -90,11 +92,12 @@ impl Leader<'_> {
                     .await?;
             }
             manifest.trim(progress.log_start);
-            let mut backup = PartitionBackup::default();
-            backup.high_watermark = progress.high_watermark;
-            backup.gaps = self.partition.write_state().gaps;
-            backup.queues = Arc::unwrap_or_clone(progress.queues);
-            backup.provenance = Some(self.provenance(self.complete_to(&manifest).await));
+            let backup = PartitionBackup {
+                high_watermark: progress.high_watermark,
+                gaps: self.partition.write_state().gaps,
+                queues: Arc::unwrap_or_clone(progress.queues),
+                provenance: Some(self.provenance(self.complete_to(&manifest).await)),
+            };
             let archive = self.put_manifest(&mut manifest, &backup).await?;
             self.replicate(ArchiveCommand::new(self.term, archive)).await?;
             self.remote().keep_manifest(

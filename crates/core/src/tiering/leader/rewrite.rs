@@ -45,8 +45,7 @@ impl Leader<'_> {
 
     async fn begin_rewrite(&self) -> Result<Option<Manifest>, StoreError> {
         let archive = self.partition.archive();
-        let mut next = Manifest::default();
-        next.compacted_to = self.partition.compacted_to();
+        let next = Manifest { compacted_to: self.partition.compacted_to(), ..Manifest::default() };
         let log_bytes = self.partition.log_bytes();
         let is_bloated = archive.extent.bytes / 2 > log_bytes;
         let config = self.cx.cluster.machine().topic_config(self.group().topic);

@@ -73,7 +73,6 @@ async fn write(cluster: &Arc<Cluster>, marker: Marker, participant: &Participant
             let command = group::Command::EndTransaction { group: name.clone(), marker };
             led.coordinator.propose(&command).await.ok().map(drop)
         }
-        _ => None,
     }
 }
 
@@ -99,7 +98,6 @@ fn leader_of(cluster: &Cluster, participant: &Participant) -> Option<BrokerId> {
     let raft_group = match participant {
         Participant::Partition(partition) => *partition,
         Participant::Group(name) => cluster.coordinator_of(name)?,
-        _ => return None,
     };
     cluster.leader_of(raft_group).map(|(leader, _)| leader.broker)
 }

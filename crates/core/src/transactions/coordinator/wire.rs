@@ -40,7 +40,6 @@ fn to_proto(participant: &Participant) -> TransactionParticipant {
             Some(Named::Partition(partition.to_bytes().to_vec().into()))
         }
         Participant::Group(name) => Some(Named::GroupId(name.to_string())),
-        _ => None,
     };
     TransactionParticipant { participant }
 }

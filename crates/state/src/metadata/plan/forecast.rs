@@ -2,7 +2,7 @@
 //!
 //! The prediction uses the same planner as the real rebuild, and changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tidelog_types::BrokerId;
 
@@ -25,19 +25,6 @@ pub struct RebuildForecast {
     /// The number of replicas that cannot move, because their partition has lost its quorum or has
     /// never had a leader.
     pub without_quorum: u32,
-}
-
-/// Predicts the result of moving all replicas off the brokers in `from`. `live` lists the live
-/// brokers, and `takers` those that can receive replicas.
-#[must_use]
-pub fn forecast_rebuild(
-    machine: &Machine,
-    from: &BTreeSet<BrokerId>,
-    live: &BTreeSet<BrokerId>,
-    takers: &BTreeSet<BrokerId>,
-) -> BTreeMap<BrokerId, RebuildForecast> {
-    let (live, takers, lost) = (live.clone(), takers.clone(), from.clone());
-    forecast(machine, &Facts { live, takers, lost, ..Facts::default() })
 }
 
 /// Predicts the result of rebuilding the replicas of the lost brokers.

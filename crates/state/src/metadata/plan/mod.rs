@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_types::{BrokerId, DiskUsage, RaftGroupId, Timestamp, TopicId};
 
 pub use self::evacuation::reverts;
-pub use self::forecast::{RebuildForecast, forecast, forecast_rebuild, worst_loss};
+pub use self::forecast::{RebuildForecast, forecast, worst_loss};
 use self::layout::Layout;
 pub use self::replication_factor::plan_replication_factor;
 pub use self::room::{Mark, check_room};

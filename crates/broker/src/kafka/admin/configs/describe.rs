@@ -153,6 +153,5 @@ const fn type_id(value_type: ConfigType) -> i8 {
         ConfigType::Long => 5,
         ConfigType::Double => 6,
         ConfigType::List => 7,
-        _ => 0,
     }
 }

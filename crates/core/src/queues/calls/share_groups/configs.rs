@@ -140,13 +140,15 @@ pub(in crate::queues) fn interpret(
             wrong(name, &format!("a number from {} to {}", range.start(), range.end()))
         })
     };
-    let mut settings = QueueSettings::default();
-    settings.lease_ms = number(LOCK_DURATION, 1_000..=3_600_000)?;
-    settings.delivery_limit = Some(number(DELIVERY_LIMIT, 1..=i16::MAX as u64)?);
-    settings.read_committed = match values[ISOLATION] {
-        "read_committed" => true,
-        "read_uncommitted" => false,
-        _ => return Err(wrong(ISOLATION, "read_committed or read_uncommitted")),
+    let settings = QueueSettings {
+        lease_ms: number(LOCK_DURATION, 1_000..=3_600_000)?,
+        delivery_limit: Some(number(DELIVERY_LIMIT, 1..=i16::MAX as u64)?),
+        read_committed: match values[ISOLATION] {
+            "read_committed" => true,
+            "read_uncommitted" => false,
+            _ => return Err(wrong(ISOLATION, "read_committed or read_uncommitted")),
+        },
+        ..QueueSettings::default()
     };
     let start = start(values[RESET], now)
         .ok_or_else(|| wrong(RESET, "earliest, latest or by_duration:PnDTnHnMnS"))?;

@@ -34,7 +34,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Completes once the local metadata has a cluster at [`SERVES_FROM`] or above. If this broker is the
 /// controller of an older cluster, it raises the level as soon as that is safe.
-pub(super) async fn complete(core: &Core, cluster: &Cluster) {
+pub(crate) async fn complete(core: &Core, cluster: &Cluster) {
     let mut changes = cluster.machine_changes();
     let mut logged = None;
     while changes.borrow_and_update().feature_level() < SERVES_FROM {
