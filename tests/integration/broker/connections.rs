@@ -79,12 +79,14 @@ async fn http2_is_told_every_limit_and_what_crosses_one_is_closed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_beyond_the_limit_is_refused_and_a_stream_waits() {
     let (mut cluster, address, _) = start(16).await;
+    // These are the same client as the applications below. For another client, the broker would close
+    // one of them after two seconds.
     let mut held = Vec::new();
     for _ in 0..16 {
-        let mut raw = Raw::open(&address).await;
-        // The first frame shows that the broker has admitted the connection.
-        raw.frame().await.unwrap();
-        held.push(raw);
+        let mut log = cluster.log(1).await;
+        let (open, requests) = mpsc::channel(1);
+        let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
+        held.push((log.produce(requests).await.unwrap(), open, log));
     }
     // Refused clients cannot keep an operator out of the reserve.
     let mut refused = Vec::new();
