@@ -162,7 +162,7 @@ async fn the_raise_waits_for_a_late_broker_and_touches_no_partition() {
     wait_until_held(&stage, &[1, 2], reason).await;
     assert!(tidelog(&stage, "cluster health").stdout.contains(reason));
     refuse(&stage, "topic create early --timeout 3s", reason);
-    assert_eq!(level(&stage), 5);
+    wait_until_held(&stage, &[1, 2], "raised from 5 to 26").await;
     stage.cluster.broker_mut(1).stop(WAIT_MAX).await.unwrap();
     assert!(!before.is_empty() && replicas(&stage, 1) == before);
 
@@ -179,7 +179,7 @@ async fn an_operator_raises_the_level_without_a_dead_broker() {
     refuse(&stage, "cluster finalize-upgrade -y --level 27", "must first be raised");
     refuse(&stage, "cluster finalize-upgrade -y --without 2,3", "broker 2 is running");
     succeed(&stage, "cluster finalize-upgrade --without 3 --dry-run");
-    assert_eq!(level(&stage), 20);
+    wait_until_held(&stage, &[1, 2], "raised from 20 to 26").await;
 
     succeed(&stage, "cluster finalize-upgrade -y --without 3");
     wait_until_ready(&mut stage, &[1, 2]).await;
@@ -219,6 +219,7 @@ async fn an_old_cluster_without_a_quorum_is_recovered() {
     let mut stage = LEVEL_14.stage().await;
     start(&mut stage, &[1]);
     wait_until_held(&stage, &[1], "the metadata has no quorum").await;
+    // The broker also has a new address, which it cannot register without a quorum.
     let recover = "partition unsafe-recover --all --from 1 --lost 2,3 -y";
     succeed(&stage, recover);
     wait_until_held(&stage, &[1], "brokers 2, 3 must be started").await;
@@ -241,7 +242,7 @@ async fn stored_tiering_configs_apply_only_with_consent() {
     wait_until_held(&stage, &[1, 2, 3], "remote.storage.enable").await;
     let preview = succeed(&stage, "cluster finalize-upgrade --dry-run").stderr;
     assert!(preview.contains("delete their local data") && preview.contains("tiered"), "{preview}");
-    assert_eq!(level(&stage), 14);
+    wait_until_held(&stage, &[1, 2, 3], "raised from 14 to 26").await;
     succeed(&stage, "cluster finalize-upgrade -y");
     stage.start_all().await;
     assert_eq!(level(&stage), 26);
@@ -281,7 +282,7 @@ async fn the_raise_waits_for_a_broker_that_has_started_the_old_binary() {
     start(&mut mixed.stage, &[3]);
     wait_until_ready(&mut mixed.stage, &[3]).await;
     refuse(&mixed.stage, "cluster finalize-upgrade -y --without 3", "broker 3 is running");
-    assert_eq!(level(&mixed.stage), 14);
+    wait_until_held(&mixed.stage, &[1, 2], "raised from 14 to 26").await;
 
     mixed.stage.cluster.broker_mut(3).stop(WAIT_MAX).await.unwrap();
     mixed.start_with(Path::new(BINARY)).await;

@@ -47,7 +47,7 @@ impl Advertised {
         BrokerSpec { id, incarnation, rack, addresses: self.addresses(), software }
     }
 
-    fn addresses(&self) -> Vec<Address> {
+    pub(super) fn addresses(&self) -> Vec<Address> {
         let address = |(name, at): &(ListenerId, HostPort)| Address {
             listener: name.to_string(),
             host: at.host.clone(),

@@ -79,7 +79,13 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     let internal = advertised.iter().find(|(name, _)| *name == Endpoint::Internal);
     let internal = internal.map(|(_, address)| address.to_string());
     let node = NodeConfig { address: internal, ..node_config(&core.config, &identity) };
-    let cluster = match open_cluster(&core, &identity, node, initialize, peers).await {
+    let software = core.env.software.clone();
+    let networks = core.config.networks.iter();
+    let networks =
+        networks.filter_map(|it| Some((it.id.clone(), it.advertised.clone().or(it.bind.clone())?)));
+    let listeners = advertised.into_iter().map(|(name, address)| (name.into(), address));
+    let advertised = Advertised { listeners: listeners.chain(networks).collect(), software };
+    let cluster = match open_cluster(&core, &identity, &advertised, node, initialize, peers).await {
         Ok(cluster) => cluster,
         Err(err) => {
             // Stop the Raft node, or it would keep voting and could become the metadata leader.
@@ -90,12 +96,6 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     core.phase.send_replace(Phase::Running(Arc::clone(&cluster)));
 
     let mut tasks = JoinSet::new();
-    let software = core.env.software.clone();
-    let networks = core.config.networks.iter();
-    let networks =
-        networks.filter_map(|it| Some((it.id.clone(), it.advertised.clone().or(it.bind.clone())?)));
-    let listeners = advertised.into_iter().map(|(name, address)| (name.into(), address));
-    let advertised = Advertised { listeners: listeners.chain(networks).collect(), software };
     if !is_founder(&core.config, &identity) {
         let (config, env) = (core.config().clone(), core.env.clone());
         let announced = join::announce(
@@ -203,6 +203,7 @@ fn never_fails(
 async fn open_cluster(
     core: &Arc<Core>,
     identity: &Identity,
+    advertised: &Advertised,
     node: NodeConfig,
     initialize: Option<BTreeSet<NodeId>>,
     first: BTreeMap<NodeId, String>,
@@ -240,7 +241,7 @@ async fn open_cluster(
     let dir = config.data_dir.join(VIEW_DIR);
     let view = View::open(env.clone(), dir, metadata.view()).await.map_err(|err| failed(&err))?;
     let peers = Peers::new(Arc::clone(&env.node.connector)).within_cluster(&identity.cluster_id);
-    let cluster = Cluster::new(core, identity, node, metadata, view, peers);
+    let cluster = Cluster::new(core, identity, advertised.addresses(), node, metadata, view, peers);
     cluster.node.set_configs(Arc::new(reconcile::LatestConfigs(Arc::downgrade(&cluster))));
     Ok(cluster)
 }

@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
-use tidelog_state::metadata::{Broker, Machine, Software};
+use tidelog_state::metadata::{Address, Broker, Machine, Software};
 use tidelog_state::partition::CompactionPolicy;
 use tidelog_types::opaque::Opaque;
 use tidelog_types::{
@@ -75,6 +75,8 @@ pub(crate) enum Phase {
 pub(crate) struct Cluster {
     pub(crate) me: NodeId,
     pub(crate) id: String,
+    /// The addresses that this broker advertises. The metadata has older ones until it has registered.
+    pub(crate) addresses: Vec<Address>,
     pub(crate) node: Node,
     pub(crate) limits: Arc<LimitLog>,
     pub(crate) metadata: Opaque<Metadata>,
@@ -113,6 +115,7 @@ impl Cluster {
     pub(crate) fn new(
         core: &Core,
         identity: &Identity,
+        addresses: Vec<Address>,
         node: Node,
         metadata: Metadata,
         view: View,
@@ -124,6 +127,7 @@ impl Cluster {
             cleanable: std::sync::Mutex::default(),
             seeds: std::sync::Mutex::default(),
             id: identity.cluster_id.clone(),
+            addresses,
             node,
             limits: Arc::clone(&core.limits),
             machine: Opaque::new(metadata.view()),

@@ -26,7 +26,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-pub(crate) use rows::describe_configs;
+pub(crate) use rows::{describe_address, describe_configs};
 
 use crate::environment::Environment;
 use crate::maps::{Map, MemoryMap, OpenMap};

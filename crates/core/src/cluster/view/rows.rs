@@ -49,16 +49,19 @@ pub(super) fn changes(before: &Arc<Machine>, after: &Arc<Machine>) -> Vec<Put> {
     changes
 }
 
-fn describe_broker(broker: &Broker) -> v1::Broker {
-    let address = |address: &tidelog_state::metadata::Address| v1::ListenerAddress {
+pub(crate) fn describe_address(address: &tidelog_state::metadata::Address) -> v1::ListenerAddress {
+    v1::ListenerAddress {
         listener: address.listener.clone(),
         host: address.host.clone(),
         port: address.port.into(),
-    };
+    }
+}
+
+fn describe_broker(broker: &Broker) -> v1::Broker {
     v1::Broker {
         id: broker.id.0,
         incarnation: broker.incarnation.0,
-        addresses: broker.addresses.iter().map(address).collect(),
+        addresses: broker.addresses.iter().map(describe_address).collect(),
         rack: broker.rack.clone().unwrap_or_default(),
         draining: broker.is_draining,
         ..v1::Broker::default()

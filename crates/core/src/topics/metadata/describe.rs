@@ -12,12 +12,14 @@ use tidelog_types::{BrokerId, PartitionId, RaftGroupId, TopicId};
 use crate::Session;
 use crate::auth::Resource;
 use crate::cluster::Cluster;
+use crate::cluster::view::describe_address;
 use crate::config::HostPort;
 
 /// Fills in whether each broker is alive, and its address on the caller's listener. Its other
 /// addresses are removed unless the caller may describe the cluster.
 pub(super) fn complete_brokers(
     session: &Session,
+    cluster: &Cluster,
     live: &BTreeSet<BrokerId>,
     brokers: &mut [Broker],
 ) {
@@ -25,6 +27,10 @@ pub(super) fn complete_brokers(
     let listener = session.listener().name();
     for broker in brokers {
         broker.alive = live.contains(&BrokerId(broker.id));
+        // Without a quorum, a broker cannot register a new address, and a recovery must reach it.
+        if broker.id == cluster.me.broker.0 {
+            broker.addresses = cluster.addresses.iter().map(describe_address).collect();
+        }
         broker.addresses.retain(|address| shows_all || address.listener == listener);
         let address = broker.addresses.iter().find(|address| address.listener == listener);
         broker.address = address

@@ -50,7 +50,7 @@ impl Session {
             return Ok(response);
         };
         let mut brokers = cluster.view.brokers().await.map_err(view_failed)?;
-        complete_brokers(self, &cluster.live_brokers(), &mut brokers);
+        complete_brokers(self, &cluster, &cluster.live_brokers(), &mut brokers);
         let machine = cluster.machine();
         // Every client needs the brokers' addresses, so only the details need a permission.
         if self.may_describe(Resource::Cluster) {
@@ -108,7 +108,7 @@ impl Session {
         });
         let results = results.collect();
         let mut brokers = cluster.view.brokers().await.map_err(view_failed)?;
-        complete_brokers(self, &live, &mut brokers);
+        complete_brokers(self, &cluster, &live, &mut brokers);
         Ok(DescribeTopicsResponse { results, brokers })
     }
 
