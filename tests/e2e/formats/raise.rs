@@ -177,7 +177,7 @@ async fn an_operator_raises_the_level_without_a_dead_broker() {
     wait_until_held(&stage, &[1, 2], "broker 3 must be started").await;
     refuse(&stage, "cluster finalize-upgrade -y", "--without");
     refuse(&stage, "cluster finalize-upgrade -y --level 27", "must first be raised");
-    refuse(&stage, "cluster finalize-upgrade -y --without 2,3", "broker 2 is running");
+    refuse(&stage, "cluster finalize-upgrade -y --without 2,3", "leave it out of --without");
     succeed(&stage, "cluster finalize-upgrade --without 3 --dry-run");
     wait_until_held(&stage, &[1, 2], "raised from 20 to 26").await;
 
@@ -219,6 +219,9 @@ async fn an_old_cluster_without_a_quorum_is_recovered() {
     let mut stage = LEVEL_14.stage().await;
     start(&mut stage, &[1]);
     wait_until_held(&stage, &[1], "the metadata has no quorum").await;
+    let preview = "partition unsafe-recover --all --from 1 --dry-run";
+    wait_until_held(&stage, &[1], preview).await;
+    succeed(&stage, preview);
     // The broker also has a new address, which it cannot register without a quorum.
     let recover = "partition unsafe-recover --all --from 1 --lost 2,3 -y";
     succeed(&stage, recover);
@@ -281,7 +284,12 @@ async fn the_raise_waits_for_a_broker_that_has_started_the_old_binary() {
     mixed.install(&released());
     start(&mut mixed.stage, &[3]);
     wait_until_ready(&mut mixed.stage, &[3]).await;
-    refuse(&mixed.stage, "cluster finalize-upgrade -y --without 3", "broker 3 is running");
+    // Any broker may respond.
+    for _ in 0..10 {
+        refuse(&mixed.stage, "cluster finalize-upgrade -y --without 3", "running an older version");
+        let health = tidelog(&mixed.stage, "cluster health");
+        assert!(health.code != 0 && health.stdout.contains("must be started"), "{health:#?}");
+    }
     wait_until_held(&mixed.stage, &[1, 2], "raised from 14 to 26").await;
 
     mixed.stage.cluster.broker_mut(3).stop(WAIT_MAX).await.unwrap();

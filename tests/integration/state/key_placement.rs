@@ -1,6 +1,6 @@
 //! Which topics are known to have each key in its partition, and which changes they refuse.
 
-use tidelog_state::metadata::{Command, ConfigChange, ConfigScope};
+use tidelog_state::metadata::{Command, ConfigChange, ConfigScope, Machine};
 use tidelog_types::partitioner::KeyHash;
 use tidelog_types::{ErrorCode, FeatureLevel};
 
@@ -42,10 +42,7 @@ fn grow(partitions: u32) -> Command {
 
 fn placement(cluster: &Cluster) -> (Option<KeyHash>, bool) {
     let topic = cluster.0.topic(TOPIC).unwrap();
-    assert_eq!(
-        tidelog_state::metadata::Machine::decode(&cluster.0.encode()).as_ref(),
-        Ok(&cluster.0)
-    );
+    assert_eq!(Machine::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
     (topic.configs.key_hash(), topic.has_placed_keys())
 }
 

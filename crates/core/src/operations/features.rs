@@ -110,15 +110,17 @@ fn check_raise(cluster: &Cluster, wanted: u32, lost: &[BrokerId]) -> Result<(), 
         return failed(format!("the cluster must first be raised to feature level {SERVES_FROM}"));
     }
     let (machine, live) = (cluster.machine(), cluster.node.live());
+    let mut awaited = raise::awaited(&machine);
     for id in lost {
         let broker = machine.broker(*id).ok_or_else(|| unknown_broker(&machine, *id))?;
         if live.contains(&broker.node()) {
-            return failed(format!(
-                "broker {id} is running: stop it, or start it with this version"
-            ));
+            let remedy = match awaited.contains(id) {
+                true => "an older version: stop it, or start it with this version",
+                false => "this version: leave it out of --without",
+            };
+            return failed(format!("broker {id} is running {remedy}"));
         }
     }
-    let mut awaited = raise::awaited(&machine);
     awaited.retain(|id| !lost.contains(id));
     if awaited.is_empty() {
         return Ok(());

@@ -89,9 +89,11 @@ pub(crate) fn reason(core: &Core, cluster: &Cluster) -> Option<String> {
     let machine = cluster.machine();
     let awaited = awaited(&machine);
     let obstacle = if cluster.controller().is_none() {
-        "the metadata has no quorum; start a majority of the brokers with this version, or if they are \
-         lost, run `tidelog partition unsafe-recover --all`"
-            .to_owned()
+        format!(
+            "the metadata has no quorum; start a majority of the brokers with this version, or if \
+             they are lost, run `tidelog partition unsafe-recover --all --from {} --dry-run`",
+            cluster.me.broker
+        )
     } else if !cluster.has_caught_up() {
         "this broker has not caught up with the metadata yet".to_owned()
     } else if !awaited.is_empty() {

@@ -59,19 +59,30 @@ pub(super) async fn run(
         [] => admin.check_finalize(args.level.map(FeatureLevel)).await?,
         _ => admin.check_finalize_without(&lost).await?,
     };
+    refuse_older_broker(&plan, &lost)?;
     let behind = behind(&admin.cluster().await?, plan.level);
     let upgrade = Upgrade::new(args.dry_run, plan, behind);
     upgrade.warnings.iter().for_each(|warning| warn(globals.color(), warning));
     if !args.dry_run && upgrade.is_change() {
-        confirm(globals, &upgrade.consequence())?;
-        match lost[..] {
+        confirm(globals, &upgrade.consequence(&args.without))?;
+        let done = match lost[..] {
             // Request the level that the user confirmed, even if a higher one is possible by now.
             [] => admin.finalize_upgrade(Some(FeatureLevel(upgrade.level))).await?,
             _ => admin.finalize_upgrade_without(&lost).await?,
         };
+        refuse_older_broker(&done, &lost)?;
     }
     globals.output().item("cluster.finalize-upgrade", &upgrade, |_| upgrade.page())?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if the response is from a broker of an older release, which ignores the `lost` brokers.
+fn refuse_older_broker(response: &Finalized, lost: &[BrokerId]) -> Result<(), Failure> {
+    if lost.is_empty() || response.level >= FeatureLevel::SERVES_FROM {
+        return Ok(());
+    }
+    let failure = Failure::new("a broker is running an older version");
+    Err(failure.next_step("stop it, or start it with this version"))
 }
 
 /// Returns the brokers that support no feature level above `level`, and so keep the cluster from
@@ -108,16 +119,20 @@ impl Upgrade {
         self.level != self.previous_level
     }
 
-    fn consequence(&self) -> String {
+    fn consequence(&self, lost: &[u32]) -> String {
         let (from, to) = (self.previous_level, self.level);
         let names: Vec<&str> = self.features.iter().map(|feature| feature.name.as_str()).collect();
         let allows = match names.is_empty() {
             true => String::new(),
             false => format!(" ({})", names.join(", ")),
         };
+        let lost = match lost {
+            [] => String::new(),
+            _ => format!("; keep these brokers stopped until they are upgraded: {}", ids(lost)),
+        };
         format!(
             "this raises the feature level from {from} to {to}{allows} and cannot be undone: \
-             brokers can no longer run a version that does not support level {to}"
+             brokers can no longer run a version that does not support level {to}{lost}"
         )
     }
 
@@ -174,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_prompt_names_the_levels_and_features_and_warns_that_it_is_irreversible() {
-        let text = upgrade(1, 3).consequence();
+        let text = upgrade(1, 3).consequence(&[]);
         assert!(text.contains("from 1 to 3 (f2, f3) and cannot be undone"), "{text}");
         assert!(upgrade(1, 3).is_change() && !upgrade(3, 3).is_change());
     }
