@@ -55,46 +55,53 @@ pub(super) async fn run(
     let client = connect(globals).await?;
     let admin = client.admin();
     let lost = Vec::from_iter(args.without.iter().copied().map(BrokerId));
+    if !lost.is_empty() {
+        refuse_older_broker(&admin.cluster().await?)?;
+    }
     let plan = match lost[..] {
         [] => admin.check_finalize(args.level.map(FeatureLevel)).await?,
         _ => admin.check_finalize_without(&lost).await?,
     };
-    refuse_older_broker(&plan, &lost)?;
     let behind = behind(&admin.cluster().await?, plan.level);
     let upgrade = Upgrade::new(args.dry_run, plan, behind);
     upgrade.warnings.iter().for_each(|warning| warn(globals.color(), warning));
     if !args.dry_run && upgrade.is_change() {
         confirm(globals, &upgrade.consequence(&args.without))?;
-        let done = match lost[..] {
+        match lost[..] {
             // Request the level that the user confirmed, even if a higher one is possible by now.
             [] => admin.finalize_upgrade(Some(FeatureLevel(upgrade.level))).await?,
             _ => admin.finalize_upgrade_without(&lost).await?,
         };
-        refuse_older_broker(&done, &lost)?;
     }
     globals.output().item("cluster.finalize-upgrade", &upgrade, |_| upgrade.page())?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fails if the response is from a broker of an older release, which ignores the `lost` brokers.
-fn refuse_older_broker(response: &Finalized, lost: &[BrokerId]) -> Result<(), Failure> {
-    if lost.is_empty() || response.level >= FeatureLevel::SERVES_FROM {
-        return Ok(());
+/// Fails if a broker runs an older release. It could get the request, and would ignore `--without`.
+fn refuse_older_broker(cluster: &ClusterDescription) -> Result<(), Failure> {
+    let is_older = |broker: &&BrokerDescription| {
+        broker.alive && newest_level(broker) <= FeatureLevel::SERVES_FROM
+    };
+    match cluster.brokers.iter().find(is_older) {
+        Some(broker) if cluster.feature_level < FeatureLevel::SERVES_FROM => {
+            let failure = Failure::new(format!("broker {} is running an older version", broker.id));
+            Err(failure.next_step("stop it, or start it with this version"))
+        }
+        _ => Ok(()),
     }
-    let failure = Failure::new("a broker is running an older version");
-    Err(failure.next_step("stop it, or start it with this version"))
+}
+
+fn newest_level(broker: &BrokerDescription) -> FeatureLevel {
+    broker.software.as_ref().map_or(FeatureLevel::FIRST, |software| software.levels.max)
 }
 
 /// Returns the brokers that support no feature level above `level`, and so keep the cluster from
 /// going higher. Returns an empty list if that is true of every broker.
 fn behind(cluster: &ClusterDescription, level: FeatureLevel) -> Vec<u32> {
-    let newest = |broker: &BrokerDescription| {
-        broker.software.as_ref().map_or(FeatureLevel::FIRST, |software| software.levels.max)
-    };
-    if cluster.brokers.iter().all(|broker| newest(broker) <= level) {
+    if cluster.brokers.iter().all(|broker| newest_level(broker) <= level) {
         return Vec::new();
     }
-    let behind = cluster.brokers.iter().filter(|broker| newest(broker) <= level);
+    let behind = cluster.brokers.iter().filter(|broker| newest_level(broker) <= level);
     behind.map(|broker| broker.id.0).collect()
 }
 
