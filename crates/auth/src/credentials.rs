@@ -1,6 +1,5 @@
 //! The credentials that a client sends in a single message.
 
-use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +8,9 @@ use crate::token::ApiToken;
 use crate::{Rejected, jwt};
 
 /// A secret that a client has sent in full, and that is not verified yet.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// Leave out the user name too: people put tokens there by mistake.
+#[debug("Credentials {{ .. }}")]
 pub struct Credentials {
     user: Option<String>,
     secret: String,
@@ -91,13 +92,6 @@ impl Credentials {
         let credentials = header.and_then(|header| Self::from_header(header).ok());
         let bearer = credentials.filter(|credentials| credentials.user.is_none());
         bearer.ok_or_else(|| Rejected::new("the SASL OAUTHBEARER message has no bearer token"))
-    }
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Leave out the user name too: people put tokens there by mistake.
-        f.debug_struct("Credentials").finish_non_exhaustive()
     }
 }
 

@@ -15,7 +15,8 @@ use crate::Rejected;
 pub const PREFIX: &str = "tl_";
 
 /// An API token with its secret.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{PREFIX}{id:016x}_***")]
 pub struct ApiToken {
     id: u64,
     text: String,
@@ -56,12 +57,6 @@ impl ApiToken {
     }
 }
 
-impl fmt::Debug for ApiToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}{:016x}_***", self.id)
-    }
-}
-
 /// Parses a token's id from its 16 hexadecimal digits.
 #[must_use]
 pub fn parse_id(text: &str) -> Option<u64> {
@@ -73,7 +68,8 @@ fn is_hex(text: &str, digits: usize) -> bool {
 }
 
 /// The SHA-256 hash of a token's text, written as 64 hexadecimal digits.
-#[derive(Clone, Copy, Eq)]
+#[derive(Clone, Copy, Eq, derive_more::Debug)]
+#[debug("TokenHash(***)")]
 pub struct TokenHash(pub [u8; 32]);
 
 impl TokenHash {
@@ -93,12 +89,6 @@ impl PartialEq for TokenHash {
 impl fmt::Display for TokenHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         HEX.encode_write(&self.0, f)
-    }
-}
-
-impl fmt::Debug for TokenHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TokenHash(***)")
     }
 }
 

@@ -108,7 +108,8 @@ impl<F: Fn() -> u64 + Send + Sync + 'static> Entropy for F {
 }
 
 /// The network, clock and randomness of a client. The default uses TCP and the operating system.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Environment {{ connector: {connector:?}, clock: {clock:?}, .. }}")]
 pub struct Environment {
     /// Opens connections to brokers.
     pub connector: Arc<dyn Connector>,
@@ -133,15 +134,6 @@ impl Default for Environment {
             clock: Arc::new(SystemClock),
             entropy: Arc::new(rand::random::<u64>),
         }
-    }
-}
-
-impl fmt::Debug for Environment {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Environment")
-            .field("connector", &self.connector)
-            .field("clock", &self.clock)
-            .finish_non_exhaustive()
     }
 }
 

@@ -1,12 +1,11 @@
 //! The names of a broker's listeners.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::sync::Arc;
 
 /// Any listener of a broker, including those that are off by default.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("{}", self.as_str())]
 pub enum Endpoint {
     /// gRPC for clients.
     Client,
@@ -54,15 +53,9 @@ impl Endpoint {
     }
 }
 
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
 /// One listener of a broker: a protocol on the default network, or on a named one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}", self.name())]
 pub struct ListenerId {
     /// The protocol.
     pub endpoint: Endpoint,
@@ -110,12 +103,6 @@ impl ListenerId {
 impl From<Endpoint> for ListenerId {
     fn from(endpoint: Endpoint) -> Self {
         Self::new(endpoint, None)
-    }
-}
-
-impl fmt::Display for ListenerId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name())
     }
 }
 

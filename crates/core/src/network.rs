@@ -82,7 +82,8 @@ impl Listener for TcpListener {
 
 /// Listeners that are already bound, for tests that let the system choose ports. Any other
 /// listeners are bound when the broker starts.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("BoundNetwork {{ .. }}")]
 pub struct BoundNetwork(Mutex<HashMap<Endpoint, Box<dyn Listener>>>);
 
 impl BoundNetwork {
@@ -90,12 +91,6 @@ impl BoundNetwork {
     #[must_use]
     pub fn new(listeners: HashMap<Endpoint, Box<dyn Listener>>) -> Self {
         Self(Mutex::new(listeners))
-    }
-}
-
-impl fmt::Debug for BoundNetwork {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BoundNetwork").finish_non_exhaustive()
     }
 }
 

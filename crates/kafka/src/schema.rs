@@ -9,8 +9,6 @@
 /// name: Type [..=7] = -1,        with a default other than `Type::default()`
 /// name: Type as Layout,          read and written by `Layout`, because an old version differs
 /// ```
-///
-/// Mark a new struct `#[non_exhaustive]`, so that a later version of its API can add fields.
 macro_rules! structs {
     ($($(#[$attribute:meta])* $name:ident {
         $($field:ident: $type:ty $(as $layout:ident)? $([$versions:expr] $(tag $tag:literal)?)?

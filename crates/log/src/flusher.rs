@@ -147,15 +147,11 @@ fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
 /// Runs flush jobs on a thread pool. Its size limits the broker's concurrent fdatasyncs.
 ///
 /// Dropping it runs the queued jobs and then stops the threads.
+#[derive(derive_more::Debug)]
+#[debug("ThreadFlusher {{ threads: {:?} }}", self.threads.len())]
 pub struct ThreadFlusher {
     shared: Arc<(Mutex<Queue>, Condvar)>,
     threads: Vec<JoinHandle<()>>,
-}
-
-impl fmt::Debug for ThreadFlusher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ThreadFlusher").field("threads", &self.threads.len()).finish()
-    }
 }
 
 impl ThreadFlusher {
@@ -233,14 +229,9 @@ impl Drop for ThreadFlusher {
 ///
 /// If a job is submitted while another runs, for example by a callback that appends, it runs right
 /// afterwards.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("InlineFlusher")]
 pub struct InlineFlusher(Mutex<Queue>);
-
-impl fmt::Debug for InlineFlusher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("InlineFlusher")
-    }
-}
 
 impl Flusher for InlineFlusher {
     fn submit(&self, job: Arc<dyn FlushJob>) {
@@ -260,14 +251,9 @@ impl Flusher for InlineFlusher {
 }
 
 /// Runs jobs only on request, for simulations and for tests that inspect the state between steps.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("StepFlusher {{ queued: {:?} }}", self.queued())]
 pub struct StepFlusher(Mutex<Queue>);
-
-impl fmt::Debug for StepFlusher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StepFlusher").field("queued", &self.queued()).finish()
-    }
-}
 
 impl StepFlusher {
     /// The number of queued jobs.

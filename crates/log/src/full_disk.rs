@@ -14,11 +14,12 @@ use std::sync::{Mutex, MutexGuard, Weak};
 use crate::flusher::{FlushJob, Flusher};
 
 /// Why a write failed.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub(crate) enum Failure {
     /// The disk is full. Nothing has changed, and the write can be retried.
     Full(io::Error),
     /// The state of the disk is unknown, so the write must not be retried.
+    #[from]
     Final(io::Error),
 }
 
@@ -46,12 +47,6 @@ pub fn is_full(err: &io::Error) -> bool {
     matches!(err.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-impl From<io::Error> for Failure {
-    fn from(err: io::Error) -> Self {
-        Self::Final(err)
-    }
-}
-
 impl From<Failure> for io::Error {
     fn from(failure: Failure) -> Self {
         let (Failure::Full(err) | Failure::Final(err)) = failure;
@@ -60,7 +55,8 @@ impl From<Failure> for io::Error {
 }
 
 /// The logs, and the votes file, that are waiting for free disk space.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("SpaceWaiters {{ waiting: {:?} }}", self.waiting().len())]
 pub struct SpaceWaiters {
     waiting: Mutex<Vec<Waiting>>,
 }
@@ -70,12 +66,6 @@ struct Waiting {
     job: Weak<dyn FlushJob>,
     /// Whether a retry of this job is already queued. Queuing another would waste a flusher thread.
     tries: bool,
-}
-
-impl fmt::Debug for SpaceWaiters {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SpaceWaiters").field("waiting", &self.waiting().len()).finish()
-    }
 }
 
 impl SpaceWaiters {

@@ -8,16 +8,11 @@ use tidelog_types::{BrokerId, ErrorCode, Kind};
 use crate::v1::{Error, LeaderHint};
 
 /// An error code that this version doesn't know, probably from a newer broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("unknown error code {number}")]
 pub struct UnknownCode {
     /// The numeric code.
     pub number: i32,
-}
-
-impl fmt::Display for UnknownCode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "unknown error code {}", self.number)
-    }
 }
 
 impl std::error::Error for UnknownCode {}

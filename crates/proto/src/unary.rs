@@ -5,7 +5,6 @@
 //! the message types behind [`AnyCodec`] instead. No message is copied: it is encoded directly into
 //! tonic's buffer, and decoded from a slice that shares tonic's buffer.
 
-use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
@@ -18,6 +17,8 @@ use tonic::server::UnaryService;
 use tonic::{Request, Response, Status, client, server};
 
 /// A message of any type that is ready to be sent.
+#[derive(derive_more::Debug)]
+#[debug("AnyMessage {{ .. }}")]
 pub struct AnyMessage(Box<dyn FnOnce(&mut EncodeBuf<'_>) + Send + Sync>);
 
 impl AnyMessage {
@@ -29,12 +30,6 @@ impl AnyMessage {
     #[must_use]
     pub fn encoded(message: Vec<u8>) -> Self {
         Self(Box::new(move |buffer| buffer.put_slice(&message)))
-    }
-}
-
-impl fmt::Debug for AnyMessage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AnyMessage").finish_non_exhaustive()
     }
 }
 

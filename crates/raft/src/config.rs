@@ -97,7 +97,8 @@ impl fmt::Display for Proposal {
 }
 
 /// The result of applying an entry, which is returned to its proposer.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("{self:?}")]
 pub(crate) enum Outcome {
     /// No result: the entry is a no-op or a membership change in the metadata log or a consumer
     /// group coordinator's log.
@@ -112,14 +113,9 @@ pub(crate) enum Outcome {
     Transaction(Result<transaction::Outcome, group::Rejection>),
 }
 
-impl fmt::Display for Outcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
-
 /// A log entry in the form that openraft uses.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("{}:{payload}", self.position())]
 pub(crate) struct Entry {
     leader: LeaderId,
     index: u64,
@@ -153,12 +149,6 @@ impl Entry {
     /// The entry's term and index.
     pub(crate) fn position(&self) -> LogPosition {
         LogPosition { term: Term(self.leader.term), index: LogIndex(self.index) }
-    }
-}
-
-impl fmt::Display for Entry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.position(), self.payload)
     }
 }
 

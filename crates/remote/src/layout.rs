@@ -19,7 +19,7 @@ use tidelog_state::metadata::ClusterId;
 use tidelog_types::PartitionId;
 
 /// A folder of the bucket.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, derive_more::Display)]
 pub struct Folder(String);
 
 /// The kinds of object that a partition has.
@@ -109,12 +109,6 @@ impl Folder {
     /// The name of an object in this folder.
     pub fn object(&self, id: impl Display) -> String {
         format!("{self}/{id}")
-    }
-}
-
-impl Display for Folder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -13,7 +13,6 @@ use crate::limits::{COMPARISON_STEPS_MAX, INCOMPATIBILITIES_MAX, RECURSION_MAX};
 
 /// One reason why a new version of a schema is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Incompatibility {
     /// The name of the rule, as in Confluent's registry.
     pub rule: &'static str,

@@ -9,7 +9,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A line of a diff, without its line break.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DiffLine {
     /// The line is in both texts.
     Same(String),

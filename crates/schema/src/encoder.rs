@@ -8,7 +8,6 @@ use crate::{DEPTH_MAX, Dependency, InvalidPayload, InvalidSchema, Schema, avro, 
 
 /// Encodes values that are written as [`Schema::decode`] shows them.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Encoder {
     schema: Schema,
     message: Option<MessageType>,

@@ -7,7 +7,6 @@ use crate::limits::{DECODED_BYTES_MAX, DEPTH_MAX};
 /// A schema that cannot be parsed, or that exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-#[non_exhaustive]
 pub struct InvalidSchema(String);
 
 impl InvalidSchema {
@@ -23,7 +22,6 @@ impl InvalidSchema {
 
 /// A payload that does not match its schema, or that exceeds a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct InvalidPayload {
     cause: String,
     /// The enclosing fields, innermost first.

@@ -8,7 +8,6 @@ use crate::{Incompatibility, InvalidPayload, InvalidSchema, avro, json, json_sch
 
 /// A schema that another one refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Dependency {
     /// The Avro full name, the JSON `$ref` URL or the .proto import path.
     pub name: String,
@@ -25,7 +24,6 @@ impl Dependency {
 
 /// A schema, compiled together with its dependencies.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Schema {
     text: String,
     normalized: String,

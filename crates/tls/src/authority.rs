@@ -1,6 +1,5 @@
 //! A small certificate authority, for clusters that have no other. All keys are ECDSA.
 
-use std::fmt;
 use std::ops::Range;
 use std::time::SystemTime;
 
@@ -27,7 +26,9 @@ pub enum Subject<'a> {
 }
 
 /// A new certificate and its private key, as PEM text.
+#[derive(derive_more::Debug)]
 #[non_exhaustive]
+#[debug("Issued {{ cert: {cert:?}, .. }}")]
 pub struct Issued {
     /// The certificate.
     pub cert: String,
@@ -35,12 +36,6 @@ pub struct Issued {
     pub key: String,
     /// When the certificate expires.
     pub not_after: SystemTime,
-}
-
-impl fmt::Debug for Issued {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Issued").field("cert", &self.cert).finish_non_exhaustive()
-    }
 }
 
 /// Why a certificate cannot be issued.
@@ -55,15 +50,11 @@ impl From<rcgen::Error> for IssueError {
 }
 
 /// A CA with its private key.
+#[derive(derive_more::Debug)]
+#[debug("Authority {{ not_after: {not_after:?}, .. }}")]
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     not_after: SystemTime,
-}
-
-impl fmt::Debug for Authority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authority").field("not_after", &self.not_after).finish_non_exhaustive()
-    }
 }
 
 impl Authority {

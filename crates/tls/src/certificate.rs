@@ -145,7 +145,8 @@ impl Certificate {
 ///
 /// Unlike a host name, it survives a change of address. Unlike the cluster id, it is known before
 /// the cluster has formed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("tidelog://{cluster}/broker/{id}")]
 pub struct BrokerName {
     cluster: String,
     id: BrokerId,
@@ -177,12 +178,6 @@ impl BrokerName {
     fn parse(uri: &str) -> Option<Self> {
         let (cluster, id) = uri.strip_prefix("tidelog://")?.split_once("/broker/")?;
         Self::new(cluster, BrokerId(id.parse().ok()?))
-    }
-}
-
-impl fmt::Display for BrokerName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "tidelog://{}/broker/{}", self.cluster, self.id)
     }
 }
 

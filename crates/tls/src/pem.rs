@@ -1,6 +1,5 @@
 //! Reads certificates, private keys and CA bundles from PEM files.
 
-use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -20,9 +19,13 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 pub(crate) type Seen = Vec<CertificateDer<'static>>;
 
 /// A PEM file, or its text.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// Leaves out the text, which may be a private key.
+#[derive(derive_more::Deref)]
+#[debug("{path:?}")]
 pub struct Pem {
     /// The file, or the name under which errors mention the text.
+    #[deref(forward)]
     path: PathBuf,
     text: Option<Vec<u8>>,
 }
@@ -41,21 +44,6 @@ impl Pem {
 
     fn bytes(&self) -> Result<Vec<u8>, Error> {
         self.text.clone().map_or_else(|| read_bytes(&self.path), Ok)
-    }
-}
-
-impl std::ops::Deref for Pem {
-    type Target = Path;
-
-    fn deref(&self) -> &Path {
-        &self.path
-    }
-}
-
-/// Leaves out the text, which may be a private key.
-impl fmt::Debug for Pem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.path.fmt(f)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Holds a value that is built from certificate files, and replaces it when they change.
 
-use std::fmt;
 use std::sync::{Arc, RwLock};
 
 use tidelog_types::sync::RwLockExt;
@@ -14,6 +13,8 @@ type Load<T> = Box<dyn Fn(&mut Seen) -> Result<T, Error> + Send + Sync>;
 ///
 /// A reload compares contents, not modification times, because Kubernetes and other tools replace
 /// files by swapping a symbolic link.
+#[derive(derive_more::Debug)]
+#[debug("Reloading {{ .. }}")]
 pub(crate) struct Reloading<T> {
     load: Load<T>,
     current: RwLock<(Seen, Arc<T>)>,
@@ -42,11 +43,5 @@ impl<T> Reloading<T> {
             *current = (seen, Arc::new(value));
         }
         Ok(has_changed)
-    }
-}
-
-impl<T> fmt::Debug for Reloading<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reloading").finish_non_exhaustive()
     }
 }

@@ -1,6 +1,5 @@
 //! The headers of the CloudEvents Kafka binding, and those that link an event to its cause.
 
-use std::fmt;
 use std::str::FromStr;
 
 use crate::{Offset, PartitionId, TopicName};
@@ -30,8 +29,9 @@ pub const AMQP_MESSAGE_ID: &str = "amqp.message_id";
 pub const AMQP_CORRELATION_ID: &str = "amqp.correlation_id";
 
 /// Names a record. As text, it is `TOPIC/PARTITION@OFFSET`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 #[non_exhaustive]
+#[display("{topic}/{partition}@{offset}")]
 pub struct RecordPosition {
     /// The topic.
     pub topic: TopicName,
@@ -46,12 +46,6 @@ impl RecordPosition {
     #[must_use]
     pub const fn new(topic: TopicName, partition: PartitionId, offset: Offset) -> Self {
         Self { topic, partition, offset }
-    }
-}
-
-impl fmt::Display for RecordPosition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}@{}", self.topic, self.partition, self.offset)
     }
 }
 

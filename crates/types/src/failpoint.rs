@@ -7,7 +7,6 @@
 //! `segment/write/half:3` kills the process the third time that it gets there. With several
 //! comma-separated failpoints, the first to reach its count kills the process.
 
-use std::fmt;
 use std::io::Write;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,7 +36,8 @@ impl Phase {
 }
 
 /// A failpoint: a place where the process can be killed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{what}/{step}/{}", self.phase.as_str())]
 pub struct Site {
     /// The kind of file or the component that performs the operation, such as `segment` or
     /// `replica`.
@@ -46,12 +46,6 @@ pub struct Site {
     pub step: &'static str,
     /// Whether the process is killed before, during or after the operation.
     pub phase: Phase,
-}
-
-impl fmt::Display for Site {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.what, self.step, self.phase.as_str())
-    }
 }
 
 /// All operations that have failpoints, grouped by the kind of file or the component. The list must

@@ -7,7 +7,7 @@
 use std::fmt;
 
 /// A feature level.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
@@ -108,8 +108,6 @@ impl Default for FeatureLevel {
         Self::FIRST
     }
 }
-
-display_as_number!(FeatureLevel);
 
 /// The feature that a level enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,23 +4,20 @@ use std::fmt;
 use std::str::FromStr;
 
 /// A broker's id, unique in the cluster. The operator or the cluster assigns it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct BrokerId(pub u32);
 
-display_as_number!(BrokerId);
-
 /// A counter that the metadata Raft group increments each time a broker rejoins with an empty disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct Incarnation(pub u32);
-
-display_as_number!(Incarnation);
 
 /// A Raft node: a broker id, plus a counter (the incarnation) that increases each time that broker
 /// rejoins with an empty disk.
 ///
 /// Raft is unsafe if a voter forgets its vote, so a broker that lost its disk rejoins as a
 /// different node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{broker}.{incarnation}")]
 pub struct NodeId {
     /// The broker.
     pub broker: BrokerId,
@@ -49,21 +46,14 @@ impl NodeId {
     }
 }
 
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.broker, self.incarnation)
-    }
-}
-
 /// The number of a partition in its topic, from zero.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct PartitionId(pub u32);
 
-display_as_number!(PartitionId);
-
 /// A topic's UUID. A topic that is deleted and recreated under the same name gets a new id.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{self}")]
 pub struct TopicId(pub u128);
 
 impl TopicId {
@@ -80,12 +70,6 @@ impl TopicId {
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         uuid::Uuid::from_u128(self.0).hyphenated().fmt(f)
-    }
-}
-
-impl fmt::Debug for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 
@@ -177,7 +161,7 @@ impl FromStr for RaftGroupId {
 }
 
 /// An idempotent producer's id. The metadata Raft group allocates it and never reuses it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct ProducerId(pub i64);
 
 impl ProducerId {
@@ -185,18 +169,14 @@ impl ProducerId {
     pub const NONE: Self = Self(-1);
 }
 
-display_as_number!(ProducerId);
-
 /// An idempotent producer's epoch: a higher one fences the lower ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct ProducerEpoch(pub i16);
 
 impl ProducerEpoch {
     /// The epoch of a batch whose producer id is [`ProducerId::NONE`].
     pub const NONE: Self = Self(-1);
 }
-
-display_as_number!(ProducerEpoch);
 
 impl From<u64> for NodeId {
     /// The same as [`NodeId::from_u64`].

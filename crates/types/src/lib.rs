@@ -39,16 +39,6 @@
 //! - Decoding untrusted bytes never panics, and decompression always has a size limit.
 
 /// Implements `Display` for a newtype by formatting its number, including any width and padding.
-macro_rules! display_as_number {
-    ($name:ident) => {
-        impl std::fmt::Display for $name {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                std::fmt::Display::fmt(&self.0, f)
-            }
-        }
-    };
-}
-
 pub mod acl;
 pub mod batch;
 #[doc(hidden)]

@@ -1,7 +1,6 @@
 //! Topic names, validated as in Kafka.
 
 use std::borrow::Borrow;
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -18,7 +17,8 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// A topic name: 1 to 249 characters from `[a-zA-Z0-9._-]`, other than `.` and `..`. Cheap to
 /// clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, derive_more::Debug)]
+#[debug("{_0:?}")]
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
@@ -51,18 +51,6 @@ impl TopicName {
 
 pub(crate) const fn is_topic_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
-}
-
-impl fmt::Display for TopicName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for TopicName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
 }
 
 impl Borrow<str> for TopicName {
@@ -117,8 +105,9 @@ impl<'de> serde::Deserialize<'de> for TopicName {
 }
 
 /// One partition of a topic, by name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+#[display("{topic}/{partition}")]
 pub struct TopicPartition {
     /// The topic.
     pub topic: TopicName,
@@ -131,12 +120,6 @@ impl TopicPartition {
     #[must_use]
     pub const fn new(topic: TopicName, partition: PartitionId) -> Self {
         Self { topic, partition }
-    }
-}
-
-impl fmt::Display for TopicPartition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.topic, self.partition)
     }
 }
 

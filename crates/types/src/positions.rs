@@ -1,13 +1,12 @@
 //! Positions and times. Each has its own type, so that an offset cannot be mistaken for a Raft
 //! index.
 
-use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
 macro_rules! position {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
         #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
         pub struct $name(pub u64);
 
@@ -36,8 +35,6 @@ macro_rules! position {
                 }
             }
         }
-
-        display_as_number!($name);
     };
 }
 
@@ -84,7 +81,8 @@ impl Term {
 ///
 /// Positions are ordered by term and then by index, as Raft compares logs (Raft paper, section
 /// 5.4.1).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{term}/{index}")]
 pub struct LogPosition {
     /// The term of the leader that created the entry.
     pub term: Term,
@@ -92,14 +90,8 @@ pub struct LogPosition {
     pub index: LogIndex,
 }
 
-impl fmt::Display for LogPosition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.term, self.index)
-    }
-}
-
 /// Milliseconds since the Unix epoch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct Timestamp(pub i64);
 
@@ -127,8 +119,6 @@ impl From<std::time::SystemTime> for Timestamp {
         Self(time.duration_since(UNIX_EPOCH).map_or_else(|early| -millis(early.duration()), millis))
     }
 }
-
-display_as_number!(Timestamp);
 
 #[cfg(test)]
 mod tests {

@@ -15,10 +15,8 @@ pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 pub const SUBJECT_BYTES_MAX: usize = 255;
 
 /// A schema's id, which is unique in the cluster and never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 pub struct SchemaId(pub u32);
-
-display_as_number!(SchemaId);
 
 impl SchemaId {
     /// Splits a record's key or value into its schema id and its payload. Returns `None` if the

@@ -1,14 +1,14 @@
 //! The values that producers, coordinators, partitions and readers share about transactions.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use crate::batch::BatchKind;
 use crate::{Offset, ProducerEpoch, ProducerId};
 
 /// A producer id with an epoch. A higher epoch of the same id fences the lower ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
 #[non_exhaustive]
+#[display("producer {id} with epoch {epoch}")]
 pub struct ProducerIdentity {
     /// The producer id.
     pub id: ProducerId,
@@ -21,12 +21,6 @@ impl ProducerIdentity {
     #[must_use]
     pub const fn new(id: ProducerId, epoch: ProducerEpoch) -> Self {
         Self { id, epoch }
-    }
-}
-
-impl fmt::Display for ProducerIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "producer {} with epoch {}", self.id, self.epoch)
     }
 }
 

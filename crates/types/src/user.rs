@@ -1,6 +1,5 @@
 //! Users: their names, password mechanisms and quotas.
 
-use std::fmt;
 
 /// The user that the administrator's token authenticates as.
 pub const ADMIN_USER: &str = "admin";
@@ -88,8 +87,9 @@ impl ScramMechanism {
 
 /// The stored form of a password (RFC 5802, section 3). It allows guessing the password offline, so
 /// its `Debug` output omits the keys.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[non_exhaustive]
+#[debug("{} with {iterations} iterations", self.mechanism.name())]
 pub struct ScramVerifier {
     /// The mechanism.
     pub mechanism: ScramMechanism,
@@ -114,12 +114,6 @@ impl ScramVerifier {
     ) -> Self {
         let [stored_key, server_key] = keys;
         Self { mechanism, iterations, salt, stored_key, server_key }
-    }
-}
-
-impl fmt::Debug for ScramVerifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} with {} iterations", self.mechanism.name(), self.iterations)
     }
 }
 

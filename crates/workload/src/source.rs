@@ -49,7 +49,6 @@ impl LoadSetup {
 
 /// Why a [`Source`] stopped early.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SourceError {
     /// The producer hit a fatal error.
     #[error(transparent)]

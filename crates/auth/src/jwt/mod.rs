@@ -28,6 +28,8 @@ pub fn is_jwt(text: &str) -> bool {
 }
 
 /// A parsed token whose signature is not verified yet.
+#[derive(derive_more::Debug)]
+#[debug("Jwt {{ .. }}")]
 pub struct Jwt<'a> {
     header: Header,
     /// The header and the payload, as they were signed.
@@ -113,12 +115,6 @@ impl<'a> Jwt<'a> {
             return Ok(claims);
         };
         Err(Rejected(problem))
-    }
-}
-
-impl std::fmt::Debug for Jwt<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Jwt").finish_non_exhaustive()
     }
 }
 

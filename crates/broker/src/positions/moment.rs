@@ -20,7 +20,6 @@ const YEAR_0_MS: i64 = -62_167_219_200_000;
 /// - Unix time (see [`epoch`]);
 /// - `now`, or a time relative to now, such as `-1h` or `+5m`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Moment {
     /// An absolute time.
     At(Timestamp),

@@ -7,7 +7,6 @@ use tidelog_types::Offset;
 
 /// The reset of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Reset {
     /// The topic.
     pub topic: String,

@@ -126,25 +126,15 @@ pub struct GroupLag {
 }
 
 /// The partitions whose offsets [`Admin::seek_group`](super::Admin::seek_group) resets.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 #[non_exhaustive]
 pub enum SeekTarget {
     /// All partitions of a topic.
+    #[from]
     Topic(TopicName),
     /// One partition.
+    #[from]
     Partition(TopicPartition),
-}
-
-impl From<TopicName> for SeekTarget {
-    fn from(topic: TopicName) -> Self {
-        Self::Topic(topic)
-    }
-}
-
-impl From<TopicPartition> for SeekTarget {
-    fn from(partition: TopicPartition) -> Self {
-        Self::Partition(partition)
-    }
 }
 
 impl SeekTarget {

@@ -33,7 +33,6 @@ mod trim;
 mod waits;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -88,7 +87,8 @@ type ResponseFuture<R> = BoxFuture<'static, Result<Response<R>, Status>>;
 /// Requests are retried until the [`crate::ClientBuilder::request_timeout`] expires. Dropping a
 /// future leaves the client in a consistent state, but a change that was already sent may still
 /// take effect.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Admin {{ .. }}")]
 pub struct Admin {
     cluster: Arc<Cluster>,
     isolation: Isolation,
@@ -215,12 +215,6 @@ impl Admin {
             // request reports it.
             let _ = self.cluster.refresh(topic, avoid).await;
         }
-    }
-}
-
-impl fmt::Debug for Admin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Admin").finish_non_exhaustive()
     }
 }
 

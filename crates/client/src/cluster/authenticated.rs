@@ -1,6 +1,5 @@
 //! Adds the client's credentials and its cluster's id to every call on a connection.
 
-use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -22,7 +21,8 @@ use crate::Error;
 use crate::credentials::Authorization;
 
 /// A connection to one broker. All calls and streams go through this type.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Channel {{ .. }}")]
 pub(crate) struct Channel {
     pub(super) transport: transport::Channel,
     pub(super) traffic: Arc<Traffic>,
@@ -94,12 +94,6 @@ impl Service<Request<Body>> for Channel {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         self.clone().send(request).boxed()
-    }
-}
-
-impl fmt::Debug for Channel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Channel").finish_non_exhaustive()
     }
 }
 

@@ -24,7 +24,6 @@ mod request;
 mod traffic;
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -103,6 +102,8 @@ impl ClusterConfig {
 ///
 /// Unary requests share one connection per broker, kept in `control`. Produce and fetch streams use
 /// separate connections, so that a metadata response never queues behind record data.
+#[derive(derive_more::Debug)]
+#[debug("Cluster {{ config: {config:?}, .. }}")]
 pub(crate) struct Cluster {
     config: ClusterConfig,
     environment: Environment,
@@ -275,12 +276,6 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.reporter.stop();
-    }
-}
-
-impl fmt::Debug for Cluster {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").field("config", &self.config).finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Configures and starts a [`Consumer`].
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +21,9 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(1_800);
 
 /// Configures and starts a [`Consumer`].
+#[derive(derive_more::Debug)]
 #[must_use]
+#[debug("ConsumerBuilder {{ group: {group:?}, config: {config:?}, .. }}")]
 pub struct ConsumerBuilder {
     cluster: Arc<Cluster>,
     group: String,
@@ -293,15 +294,6 @@ impl ConsumerBuilder {
         core.session.reporter.measure_lag(Arc::downgrade(&core), Core::lag);
         lifecycle::start(Arc::clone(&core), closing);
         Ok(Consumer::new(core, events, close))
-    }
-}
-
-impl fmt::Debug for ConsumerBuilder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConsumerBuilder")
-            .field("group", &self.group)
-            .field("config", &self.config)
-            .finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,6 @@
 //! The state shared by a consumer, its partition streams and its background tasks.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
@@ -25,6 +24,8 @@ use crate::{Admin, CommittedOffset, Error, Position};
 
 /// The state shared by a consumer and its background tasks. Only the task that manages the group
 /// membership adds and removes owned partitions.
+#[derive(derive_more::Debug)]
+#[debug("Core {{ config: {config:?}, .. }}")]
 pub(super) struct Core {
     pub(super) cluster: Arc<Cluster>,
     pub(super) config: Config,
@@ -448,12 +449,6 @@ impl State {
             return Notifier::Stream;
         }
         Notifier::Consumer(self.events.clone())
-    }
-}
-
-impl fmt::Debug for Core {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Core").field("config", &self.config).finish_non_exhaustive()
     }
 }
 

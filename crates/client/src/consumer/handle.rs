@@ -1,7 +1,6 @@
 //! Everything that a consumer does apart from receiving records.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use tidelog_types::TopicPartition;
@@ -44,7 +43,8 @@ pub struct PartitionLag {
 /// }
 /// # Ok(()) }
 /// ```
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ConsumerHandle {{ group: {:?}, .. }}", self.core.calls.group())]
 pub struct ConsumerHandle {
     pub(super) core: Arc<Core>,
 }
@@ -250,13 +250,5 @@ impl ConsumerHandle {
         let owned = self.core.owned();
         owned.iter().for_each(|cursor| cursor.stop());
         owned.iter().find_map(|cursor| cursor.failure())
-    }
-}
-
-impl fmt::Debug for ConsumerHandle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConsumerHandle")
-            .field("group", self.core.calls.group())
-            .finish_non_exhaustive()
     }
 }

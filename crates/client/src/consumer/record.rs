@@ -1,7 +1,5 @@
 //! The record type that a consumer delivers.
 
-use std::fmt;
-use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -15,8 +13,10 @@ use crate::ReadRecord;
 /// Mark every record, also one that you skip. An unmarked record keeps all later offsets of its
 /// partition from being committed, and the consumer warns if you drop one. A rebalance waits until you
 /// have marked or dropped the records of the partitions that move.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug, derive_more::Deref)]
+#[debug("{record:?}")]
 pub struct ConsumerRecord {
+    #[deref]
     record: ReadRecord,
     claim: Claim,
 }
@@ -52,20 +52,6 @@ impl ConsumerRecord {
     #[must_use]
     pub fn into_record(self) -> ReadRecord {
         self.record
-    }
-}
-
-impl Deref for ConsumerRecord {
-    type Target = ReadRecord;
-
-    fn deref(&self) -> &ReadRecord {
-        &self.record
-    }
-}
-
-impl fmt::Debug for ConsumerRecord {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.record.fmt(f)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Delivers a consumer's records as one stream per partition.
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -19,6 +18,8 @@ use crate::callback::TimeSlice;
 /// consumer. Ends when the consumer closes or fails fatally.
 ///
 /// Polling is cancel safe.
+#[derive(derive_more::Debug)]
+#[debug("PartitionStreams {{ .. }}")]
 pub struct PartitionStreams {
     pub(super) core: Arc<Core>,
     pub(super) events: mpsc::UnboundedReceiver<Event>,
@@ -37,12 +38,6 @@ impl Stream for PartitionStreams {
             Some(Event::Failed(error)) => Some(Err(error)),
             Some(Event::Ended) | None => None,
         })
-    }
-}
-
-impl fmt::Debug for PartitionStreams {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PartitionStreams").finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Caches the tokens of an async source, and renews them ahead of time.
 
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,8 +22,9 @@ pub(super) type Fetch = Arc<dyn Fn() -> BoxFuture<'static, Result<Token, BoxErro
 
 /// A token from [`Credentials::token_source`](super::Credentials::token_source). Its `Debug` output
 /// has no secret.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 #[must_use]
+#[debug("Token {{ lifetime: {lifetime:?}, .. }}")]
 pub struct Token {
     text: String,
     lifetime: Option<Duration>,
@@ -39,12 +39,6 @@ impl Token {
     /// Sets how long the token is valid from now.
     pub fn expires_in(self, lifetime: Duration) -> Self {
         Self { lifetime: Some(lifetime), ..self }
-    }
-}
-
-impl fmt::Debug for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Token").field("lifetime", &self.lifetime).finish_non_exhaustive()
     }
 }
 

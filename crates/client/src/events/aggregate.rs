@@ -1,6 +1,5 @@
 //! State that is computed from the events of one key, and the commands that add to those events.
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -67,6 +66,8 @@ pub trait DomainEvent: Sized + Send + Sync {
 
 /// Loads the aggregates of a topic and executes their commands, from [`Client::aggregates`]. It is cheap
 /// to clone.
+#[derive(derive_more::Debug)]
+#[debug("Aggregates {{ keys: {keys:?}, .. }}")]
 pub struct Aggregates<A: Aggregate> {
     pub(super) client: Client,
     pub(super) keys: Keys,
@@ -294,11 +295,5 @@ impl<A: Aggregate> Clone for Aggregates<A> {
             snapshots: self.snapshots.clone(),
             delay: self.delay,
         }
-    }
-}
-
-impl<A: Aggregate> fmt::Debug for Aggregates<A> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Aggregates").field("keys", &self.keys).finish_non_exhaustive()
     }
 }

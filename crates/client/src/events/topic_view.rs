@@ -4,7 +4,6 @@
 //! every source partition that has changed it, and is replaced only at the version that was read.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -26,6 +25,8 @@ type Fold = dyn Fn(Option<Bytes>, &ReadRecord) -> Result<Option<Bytes>, HandlerE
 
 /// A [`Projection`] into a topic that has `key.versions` and should be compacted. Read it with
 /// [`Keys`].
+#[derive(derive_more::Debug)]
+#[debug("TopicView {{ rows: {rows:?}, .. }}")]
 pub struct TopicView {
     rows: Keys,
     key: Box<RowKey>,
@@ -94,10 +95,4 @@ fn sources(row: Option<&ReadRecord>) -> Vec<RecordPosition> {
     let text =
         row.and_then(|row| std::str::from_utf8(row.header(SOURCES)?).ok()).unwrap_or_default();
     text.split(',').filter_map(|source| source.parse().ok()).collect()
-}
-
-impl fmt::Debug for TopicView {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TopicView").field("rows", &self.rows).finish_non_exhaustive()
-    }
 }

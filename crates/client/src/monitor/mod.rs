@@ -18,7 +18,6 @@ mod event;
 mod reporter;
 mod stall;
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -33,21 +32,26 @@ pub(crate) use stall::Stall;
 
 /// Observes a client or one of its components. Clones are cheap, and don't keep the component
 /// running.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Monitor {{ health: {:?}, .. }}", self.health())]
 pub struct Monitor(pub(crate) Arc<Reporter>);
 
 /// Whether a component can do its work.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 #[non_exhaustive]
 pub enum Health {
     /// No problem is known.
+    #[display("healthy")]
     Healthy,
     /// The component is running, but this problem holds up some or all of its work. It becomes healthy
     /// again at most 15 s after the problem has ended.
+    #[display("degraded: {_0}")]
     Degraded(Event),
     /// The component was closed or dropped.
+    #[display("stopped")]
     Stopped,
     /// The component has stopped because of this error.
+    #[display("failed: {}", _0.detail)]
     Failed(Event),
 }
 
@@ -117,12 +121,6 @@ impl Monitor {
     }
 }
 
-impl fmt::Debug for Monitor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Monitor").field("health", &self.health()).finish_non_exhaustive()
-    }
-}
-
 impl Health {
     /// Returns whether the component is running without a known problem. Use it for readiness.
     #[must_use]
@@ -137,19 +135,10 @@ impl Health {
     }
 }
 
-impl fmt::Display for Health {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Healthy => f.write_str("healthy"),
-            Self::Degraded(event) => write!(f, "degraded: {event}"),
-            Self::Stopped => f.write_str("stopped"),
-            Self::Failed(event) => write!(f, "failed: {}", event.detail),
-        }
-    }
-}
-
 /// The events of a component, from [`Monitor::events`]. A subscriber that falls 256 events behind
 /// misses the oldest ones.
+#[derive(derive_more::Debug)]
+#[debug("Events {{ .. }}")]
 pub struct Events(BoxStream<'static, Event>);
 
 impl Events {
@@ -166,11 +155,5 @@ impl Stream for Events {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
         self.0.poll_next_unpin(cx)
-    }
-}
-
-impl fmt::Debug for Events {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Events").finish_non_exhaustive()
     }
 }

@@ -29,6 +29,8 @@ pub(super) type Subscription = broadcast::Receiver<(u64, Event)>;
 type Lag = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// Records what happens to one component.
+#[derive(derive_more::Debug)]
+#[debug("Reporter {{ name: {name:?}, .. }}")]
 pub(crate) struct Reporter {
     id: u64,
     name: String,
@@ -218,12 +220,6 @@ impl Reporter {
     pub(super) async fn ended(&self) {
         // `wait_for` cannot fail, because `self` keeps the sender alive.
         let _ = self.end.subscribe().wait_for(Option::is_some).await;
-    }
-}
-
-impl fmt::Debug for Reporter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reporter").field("name", &self.name).finish_non_exhaustive()
     }
 }
 

@@ -13,7 +13,9 @@ use crate::Error;
 
 /// A write that failed, or whose outcome is unknown. Clones are cheap, and all records of a batch
 /// share one error.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+// Leaves out the record, whose contents don't belong in a log.
+#[debug("ProduceError {{ inner: {inner:?} }}")]
 pub struct ProduceError {
     inner: Arc<Inner>,
     record: Option<Arc<Record>>,
@@ -174,13 +176,6 @@ impl ProduceError {
             (false, true) => Kind::Retry,
             (false, false) => Kind::Invalid,
         }
-    }
-}
-
-/// Leaves out the record, whose contents don't belong in a log.
-impl fmt::Debug for ProduceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProduceError").field("inner", &self.inner).finish()
     }
 }
 

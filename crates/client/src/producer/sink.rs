@@ -1,6 +1,5 @@
 //! Adapts a producer to the `Sink` trait of the `futures` crate.
 
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -13,7 +12,9 @@ type Pending = Option<BoxFuture<'static, Result<(), ProduceError>>>;
 
 /// A [`Sink`] of records, from [`Producer::sink`]. A flush waits for the acknowledgements, and fails
 /// if any record of the producer has failed. Closing the sink flushes, and leaves the producer open.
+#[derive(derive_more::Debug)]
 #[must_use]
+#[debug("ProducerSink {{ producer: {producer:?}, .. }}")]
 pub struct ProducerSink {
     producer: Producer,
     /// The last record, if it has to wait for buffer space or metadata.
@@ -85,10 +86,4 @@ fn finish(pending: &mut Pending, cx: &mut Context<'_>) -> Poll<Result<(), Produc
     let result = ready!(future.poll_unpin(cx));
     *pending = None;
     Poll::Ready(result)
-}
-
-impl fmt::Debug for ProducerSink {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProducerSink").field("producer", &self.producer).finish_non_exhaustive()
-    }
 }

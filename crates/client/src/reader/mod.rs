@@ -8,7 +8,6 @@ mod fetchers;
 mod record;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -103,6 +102,8 @@ pub struct ReadPosition {
 /// }
 /// # Ok(()) }
 /// ```
+#[derive(derive_more::Debug)]
+#[debug("Reader {{ positions: {:?}, .. }}", self.positions())]
 pub struct Reader {
     chunks: mpsc::UnboundedReceiver<Fed>,
     current: Option<Current>,
@@ -310,11 +311,5 @@ impl Stream for Reader {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.get_mut().poll_recv(cx).map(Result::transpose)
-    }
-}
-
-impl fmt::Debug for Reader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reader").field("positions", &self.positions()).finish_non_exhaustive()
     }
 }

@@ -1,6 +1,5 @@
 //! Configures and starts a [`Runner`].
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +28,9 @@ const BATCH_RECORDS: usize = 100;
 type Until = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Configures and starts a [`Runner`].
+#[derive(derive_more::Debug)]
 #[must_use]
+#[debug("RunnerBuilder {{ consumer: {consumer:?}, dead_letters: {dead_letters:?}, .. }}")]
 pub struct RunnerBuilder {
     client: Client,
     consumer: ConsumerBuilder,
@@ -286,14 +287,5 @@ async fn stopping(until: Until, mut stopped: watch::Receiver<bool>) {
         biased;
         _ = stopped.wait_for(|stop| *stop) => {}
         () = until => {}
-    }
-}
-
-impl fmt::Debug for RunnerBuilder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RunnerBuilder")
-            .field("consumer", &self.consumer)
-            .field("dead_letters", &self.dead_letters)
-            .finish_non_exhaustive()
     }
 }

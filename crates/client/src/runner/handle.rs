@@ -1,6 +1,5 @@
 //! Observes and stops a runner from any task.
 
-use std::fmt;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -26,7 +25,8 @@ use crate::monitor::Monitor;
 /// runner.wait().await?;
 /// # Ok(()) }
 /// ```
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("RunnerHandle {{ stats: {:?}, .. }}", self.stats())]
 pub struct RunnerHandle {
     consumer: ConsumerHandle,
     counters: Arc<Counters>,
@@ -69,11 +69,5 @@ impl RunnerHandle {
     #[must_use]
     pub fn monitor(&self) -> Monitor {
         self.consumer.monitor()
-    }
-}
-
-impl fmt::Debug for RunnerHandle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RunnerHandle").field("stats", &self.stats()).finish_non_exhaustive()
     }
 }

@@ -23,6 +23,8 @@ use crate::{BoxError, ReadRecord, Record};
 /// }
 /// # async fn charge(_: u64) -> Result<(), std::io::Error> { Ok(()) }
 /// ```
+#[derive(derive_more::Debug)]
+#[debug("{kind:?}({self})")]
 pub struct HandlerError {
     kind: HandlerErrorKind,
     source: Box<dyn StdError + Send + Sync>,
@@ -86,12 +88,6 @@ impl fmt::Display for HandlerError {
             cause = error.source();
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for HandlerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}({self})", self.kind)
     }
 }
 

@@ -20,7 +20,6 @@ mod outbox;
 mod stats;
 mod work;
 
-use std::fmt;
 
 use tokio::task::JoinHandle;
 
@@ -73,6 +72,8 @@ use crate::monitor::Monitor;
 /// ```
 ///
 /// Dropping the runner stops it in the background, like [`Runner::stop`].
+#[derive(derive_more::Debug)]
+#[debug("Runner {{ stats: {:?}, .. }}", self.stats())]
 pub struct Runner {
     handle: RunnerHandle,
     task: JoinHandle<Result<(), RunError>>,
@@ -131,11 +132,5 @@ impl Runner {
 impl Drop for Runner {
     fn drop(&mut self) {
         self.handle.stop();
-    }
-}
-
-impl fmt::Debug for Runner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Runner").field("stats", &self.stats()).finish_non_exhaustive()
     }
 }

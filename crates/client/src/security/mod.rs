@@ -24,7 +24,6 @@ mod status;
 mod tokens;
 mod users;
 
-use std::fmt;
 use std::sync::Arc;
 
 use tidelog_types::BrokerId;
@@ -45,7 +44,8 @@ use crate::cluster::Cluster;
 ///
 /// Every method can fail with `CLUSTER_AUTHORIZATION_FAILED`, or with `UNSUPPORTED` if the brokers
 /// are too old. Changes fail with `SECURITY_DISABLED` while `security.authorization` is `off`.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Security {{ .. }}")]
 pub struct Security {
     cluster: Arc<Cluster>,
 }
@@ -53,12 +53,6 @@ pub struct Security {
 impl Security {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
         Self { cluster }
-    }
-}
-
-impl fmt::Debug for Security {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Security").finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,5 @@
 //! API tokens.
 
-use std::fmt;
 use std::time::Duration;
 
 use tidelog_proto::v1;
@@ -27,8 +26,9 @@ pub struct TokenDescription {
 }
 
 /// A new API token. Its `Debug` output omits the secret.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 #[non_exhaustive]
+#[debug("CreatedToken {{ token: {token:?}, unconfirmed: {unconfirmed:?}, .. }}")]
 pub struct CreatedToken {
     /// The token.
     pub token: TokenDescription,
@@ -43,15 +43,6 @@ impl CreatedToken {
     #[must_use]
     pub fn secret(&self) -> &str {
         &self.secret
-    }
-}
-
-impl fmt::Debug for CreatedToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CreatedToken")
-            .field("token", &self.token)
-            .field("unconfirmed", &self.unconfirmed)
-            .finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Receives values of one type.
 
-use std::fmt;
 use std::marker::PhantomData;
 
 use thiserror::Error as ThisError;
@@ -27,6 +26,8 @@ use crate::{CommitError, ConsumeError, Consumer, ConsumerRecord};
 /// }
 /// # }
 /// ```
+#[derive(derive_more::Debug)]
+#[debug("TypedConsumer {{ consumer: {consumer:?}, .. }}")]
 pub struct TypedConsumer<T, C> {
     consumer: Consumer,
     codec: C,
@@ -122,11 +123,5 @@ impl<T> Typed<T, ConsumerRecord> {
     /// Marks the record as processed, see [`Consumer::mark`].
     pub fn mark(&self) {
         self.record.mark();
-    }
-}
-
-impl<T, C> fmt::Debug for TypedConsumer<T, C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TypedConsumer").field("consumer", &self.consumer).finish_non_exhaustive()
     }
 }

@@ -38,7 +38,6 @@ mod producer;
 mod protobuf;
 mod registry;
 
-use std::ops::Deref;
 
 use bytes::Bytes;
 use tidelog_types::{Offset, TopicName};
@@ -100,10 +99,11 @@ impl<T, C: Decode<T>> Decode<Option<T>> for Nullable<C> {
 }
 
 /// A decoded value with its record. It dereferences to the value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref)]
 #[non_exhaustive]
 pub struct Typed<T, R = ReadRecord> {
     /// The value.
+    #[deref]
     pub value: T,
     /// The record, with its key, headers and position.
     pub record: R,
@@ -120,14 +120,6 @@ impl<T> Typed<T> {
     pub fn new(value: T) -> Self {
         let record = ReadRecord::from_record(Record::to("test"), Offset::ZERO);
         Self { value, record: record.expect("the topic name is valid") }
-    }
-}
-
-impl<T, R> Deref for Typed<T, R> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.value
     }
 }
 

@@ -1,6 +1,5 @@
 //! Writes values of one type to one topic or queue.
 
-use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -12,6 +11,8 @@ use crate::queue::{Message, Queue};
 use crate::{IntoTopicName, ProduceError, Producer, Record, RecordMetadata};
 
 /// Writes values of the type `T` to one topic, from [`Producer::typed`]. Clones are cheap.
+#[derive(derive_more::Debug)]
+#[debug("TypedProducer {{ topic: {topic:?}, .. }}")]
 pub struct TypedProducer<T: ?Sized, C> {
     producer: Producer,
     topic: TopicName,
@@ -113,11 +114,5 @@ impl<T: ?Sized, C> Clone for TypedProducer<T, C> {
         let (producer, topic, codec) =
             (self.producer.clone(), self.topic.clone(), Arc::clone(&self.codec));
         Self { producer, topic, codec, value: PhantomData }
-    }
-}
-
-impl<T: ?Sized, C> fmt::Debug for TypedProducer<T, C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TypedProducer").field("topic", &self.topic).finish_non_exhaustive()
     }
 }

@@ -1,6 +1,5 @@
 //! The options that apply to every command.
 
-use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use clap::Args;
@@ -11,9 +10,11 @@ use super::{Color, Format, Output, Zone, parse_duration};
 
 /// All options that apply to every command. It extends [`BasicOptions`], which cannot get new fields
 /// because other programs construct it.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, derive_more::Deref, derive_more::DerefMut)]
 pub(crate) struct Globals {
     #[command(flatten)]
+    #[deref]
+    #[deref_mut]
     basic: BasicOptions,
     #[command(flatten)]
     pub(crate) tls: TlsFlags,
@@ -33,20 +34,6 @@ impl Globals {
 impl From<BasicOptions> for Globals {
     fn from(basic: BasicOptions) -> Self {
         Self { basic, tls: TlsFlags::default(), credentials: CredentialFlags::default() }
-    }
-}
-
-impl Deref for Globals {
-    type Target = BasicOptions;
-
-    fn deref(&self) -> &BasicOptions {
-        &self.basic
-    }
-}
-
-impl DerefMut for Globals {
-    fn deref_mut(&mut self) -> &mut BasicOptions {
-        &mut self.basic
     }
 }
 

@@ -34,33 +34,26 @@ pub(crate) struct Target {
 }
 
 /// The setting that selected the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum Source {
     /// `-b`.
+    #[display("--bootstrap")]
     BootstrapFlag,
     /// `--context`.
+    #[display("--context")]
     ContextFlag,
     /// `TIDELOG_BOOTSTRAP`.
+    #[display("{BOOTSTRAP}")]
     BootstrapVariable,
     /// `TIDELOG_CONTEXT`.
+    #[display("{CONTEXT}")]
     ContextVariable,
     /// `context use`.
+    #[display("the current context")]
     Current,
     /// Nothing was set.
+    #[display("the default")]
     Default,
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::BootstrapFlag => "--bootstrap",
-            Self::ContextFlag => "--context",
-            Self::BootstrapVariable => BOOTSTRAP,
-            Self::ContextVariable => CONTEXT,
-            Self::Current => "the current context",
-            Self::Default => "the default",
-        })
-    }
 }
 
 impl fmt::Display for Target {

@@ -139,7 +139,6 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
 fn serve(core: &Arc<Core>, cluster: &Arc<Cluster>, tasks: &mut Tasks) {
     // An older release cannot read these formats, and could still be started before the raise.
     cluster.node.enable_journal(core.config.journal.partitions_min as usize);
-    cluster.node.enable_journal_reuse();
     cluster.node.enable_merging();
     cluster.node.set_producers_max(core.config.limits.producers_per_partition);
     tasks.spawn(never_fails(audit_writer::write(Arc::clone(core), Arc::clone(cluster))));

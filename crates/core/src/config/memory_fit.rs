@@ -9,7 +9,6 @@ const MIB: u64 = 1 << 20;
 
 /// How a configuration relates to a memory limit that is below its original bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryFit {
     /// The memory limit.
     pub limit: ByteSize,

@@ -15,7 +15,6 @@ pub const DURATION_UNITS: &str = "ms, s, m, h, d or w, as in 250ms, 1m30s, 1.5h 
 /// Text that is not a size or not a duration.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{text:?} is not a {kind}: use {units}")]
-#[non_exhaustive]
 pub struct UnitError {
     text: String,
     kind: &'static str,

@@ -260,18 +260,13 @@ impl Value for HostPort {
 }
 
 /// An entry of `initial_brokers`, such as `1@127.0.0.1:7171`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{id}@{address}")]
 pub struct InitialBroker {
     /// The broker's id.
     pub id: BrokerId,
     /// The address at which other brokers reach its internal listener.
     pub address: HostPort,
-}
-
-impl fmt::Display for InitialBroker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.id, self.address)
-    }
 }
 
 impl FromStr for InitialBroker {

@@ -43,7 +43,6 @@ const SIMILARITY_MIN: f64 = 0.8;
 
 /// A `TIDELOG_*` variable that has no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UnknownVariable {
     /// The name of the variable.
     pub name: String,

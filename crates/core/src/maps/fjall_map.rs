@@ -40,6 +40,8 @@ const WORKER_THREADS: usize = 2;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DiskMaps;
 
+#[derive(derive_more::Debug)]
+#[debug("FjallMap({:?})", self.rows.path())]
 struct FjallMap {
     rows: Keyspace,
     database: Database,
@@ -151,12 +153,6 @@ impl Map for FjallMap {
 fn to_pair(row: fjall::Guard) -> io::Result<Pair> {
     let (key, value) = row.into_inner().map_err(io::Error::other)?;
     Ok((key.to_vec(), value.to_vec()))
-}
-
-impl fmt::Debug for FjallMap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("FjallMap").field(&self.rows.path()).finish()
-    }
 }
 
 #[cfg(test)]

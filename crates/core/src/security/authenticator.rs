@@ -62,6 +62,7 @@ pub trait Probation: std::fmt::Debug + Send + Sync {
 }
 
 /// Why a login did not succeed.
+#[derive(derive_more::From)]
 pub(super) enum Failure {
     /// The credentials are missing or wrong.
     Rejected {
@@ -70,18 +71,13 @@ pub(super) enum Failure {
         user: Option<String>,
     },
     /// The broker cannot decide now, and the client should retry.
+    #[from]
     Retry(Error),
 }
 
 impl Failure {
     pub(super) fn rejected(reason: impl ToString) -> Self {
         Self::Rejected { reason: reason.to_string(), user: None }
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        Self::Retry(error)
     }
 }
 

@@ -37,7 +37,6 @@ mod round;
 mod scan;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -80,6 +79,8 @@ const PAUSE_TICKS: u32 = 10;
 
 /// A broker's journal for small writes. It is off until [`Journal::set_logs_min`] is called. Get it
 /// from [`VotesLog::journal`](crate::VotesLog::journal).
+#[derive(derive_more::Debug)]
+#[debug("Journal {{ files: {:?}, .. }}", self.state().files.len())]
 pub struct Journal {
     disk: Arc<dyn Disk>,
     data: PathBuf,
@@ -163,12 +164,6 @@ impl State {
 /// tick.
 #[derive(Debug, Default)]
 pub(crate) struct LastCounted(AtomicU64);
-
-impl fmt::Debug for Journal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Journal").field("files", &self.state().files.len()).finish_non_exhaustive()
-    }
-}
 
 impl Journal {
     /// Replays and deletes any journal files in `data`, and returns an empty journal. `groups` are

@@ -1,6 +1,5 @@
 //! The dependencies, configuration and result types of a log.
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,7 +27,8 @@ pub type Listener = Arc<dyn Fn() + Send + Sync>;
 pub type Generations = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The broker-wide resources that a log uses.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Env {{ data: {data:?}, .. }}")]
 pub struct Env {
     /// The file system.
     pub disk: Arc<dyn Disk>,
@@ -41,12 +41,6 @@ pub struct Env {
     pub flusher: Arc<dyn Flusher>,
     /// The source of the random number (generation) that seeds the CRCs in each new segment file.
     pub generations: Generations,
-}
-
-impl fmt::Debug for Env {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Env").field("data", &self.data).finish_non_exhaustive()
-    }
 }
 
 /// The configuration of a log.

@@ -37,7 +37,6 @@ mod torn;
 mod truncate;
 mod writer;
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -81,6 +80,8 @@ use crate::segment::Segment;
 /// - Every entry that has not been written to a file is cached in memory.
 /// - An append that completed successfully is synced, in its segment or in the journal. With
 ///   deferred sync, it is at least in the page cache.
+#[derive(derive_more::Debug)]
+#[debug("Log {{ group: {group:?}, .. }}")]
 pub struct Log {
     me: Weak<Self>,
     group: RaftGroupId,
@@ -105,12 +106,6 @@ pub struct Log {
     deferred_sync: DeferredSync,
     /// Tracks the queued and the running flush job.
     submitted: Submitted,
-}
-
-impl fmt::Debug for Log {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Log").field("group", &self.group).finish_non_exhaustive()
-    }
 }
 
 impl Log {

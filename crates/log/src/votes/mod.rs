@@ -14,7 +14,6 @@ mod record;
 mod unsynced;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -39,6 +38,8 @@ use unsynced::Unsynced;
 /// - A vote never goes backwards, in memory or across a restart.
 /// - The file never records a log as synced further than it really is.
 /// - A completion callback runs only after the fsync that covers its record.
+#[derive(derive_more::Debug)]
+#[debug("VotesLog {{ groups: {:?} }}", self.state().groups.len())]
 pub struct VotesLog {
     me: Weak<Self>,
     flusher: Arc<dyn Flusher>,
@@ -73,12 +74,6 @@ struct State {
     /// Whether changed records are waiting for free disk space.
     waits_for_space: bool,
     poison: Option<Arc<io::Error>>,
-}
-
-impl fmt::Debug for VotesLog {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("VotesLog").field("groups", &self.state().groups.len()).finish()
-    }
 }
 
 impl VotesLog {

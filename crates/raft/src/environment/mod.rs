@@ -18,7 +18,8 @@ use self::connector::Connector;
 use self::executor::Executor;
 
 /// Everything that a node needs from the outside world. A simulation replaces all of it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Environment {{ .. }}")]
 pub struct Environment {
     /// The file system.
     pub disk: Arc<dyn log::disk::Disk>,
@@ -37,10 +38,4 @@ pub struct Environment {
     /// Identifies the page cache of the data directory: this boot of the machine, and this mount of
     /// the file system. After a change, unsynced writes may be gone.
     pub boot: String,
-}
-
-impl std::fmt::Debug for Environment {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Environment").finish_non_exhaustive()
-    }
 }

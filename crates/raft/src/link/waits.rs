@@ -6,7 +6,6 @@
 //! up: see [`Peers::is_given_up`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Mutex;
 
 use tidelog_types::sync::MutexExt;
@@ -30,7 +29,8 @@ pub(crate) enum Loss {
 pub(crate) type IsRemoved = Box<dyn Fn(NodeId) -> bool + Send>;
 
 /// A node's waits, and the operator's decisions that end them.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Waits {{ .. }}")]
 pub(crate) struct Waits(Mutex<State>);
 
 #[derive(Default)]
@@ -64,12 +64,6 @@ impl Waits {
 
     pub(crate) fn set_removed(&self, is_removed: IsRemoved) {
         self.0.locked().is_removed = Some(is_removed);
-    }
-}
-
-impl fmt::Debug for Waits {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Waits").finish_non_exhaustive()
     }
 }
 

@@ -34,7 +34,6 @@ pub(crate) mod status;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
@@ -85,6 +84,9 @@ pub struct Node {
     shared: Opaque<Arc<Shared>>,
 }
 
+#[derive(derive_more::Debug)]
+// The replicas refer back to this struct, so printing them would recurse forever.
+#[debug("Shared {{ config: {config:?}, .. }}")]
 struct Shared {
     config: NodeConfig,
     env: Environment,
@@ -135,13 +137,6 @@ struct Shared {
     /// Whether the local clock was skewed at the last check.
     clock_was_skewed: AtomicBool,
     tasks: Mutex<JoinSet<()>>,
-}
-
-impl fmt::Debug for Shared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The replicas refer back to this struct, so printing them would recurse forever.
-        f.debug_struct("Shared").field("config", &self.config).finish_non_exhaustive()
-    }
 }
 
 /// An open replica.
@@ -324,15 +319,11 @@ impl Node {
 
     /// Lets small writes share one fsync of the journal while at least `partitions_min` partitions
     /// get them, or never if it is 0, which is the default. Call this only once the cluster has
-    /// reached [`FeatureLevel::JOURNAL`](tidelog_types::FeatureLevel::JOURNAL).
+    /// reached [`FeatureLevel::JOURNAL_REUSE`](tidelog_types::FeatureLevel::JOURNAL_REUSE).
     pub fn enable_journal(&self, partitions_min: usize) {
-        self.shared.votes.journal().set_logs_min((partitions_min > 0).then_some(partitions_min));
-    }
-
-    /// Lets the journal reuse its files. Call this only once the cluster has reached
-    /// [`FeatureLevel::JOURNAL_REUSE`](tidelog_types::FeatureLevel::JOURNAL_REUSE).
-    pub fn enable_journal_reuse(&self) {
-        self.shared.votes.journal().enable_reuse(Arc::clone(&self.shared.env.entropy));
+        let journal = self.shared.votes.journal();
+        journal.set_logs_min((partitions_min > 0).then_some(partitions_min));
+        journal.enable_reuse(Arc::clone(&self.shared.env.entropy));
     }
 
     /// Sets the addresses of the brokers' internal listeners.

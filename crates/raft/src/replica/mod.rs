@@ -37,7 +37,6 @@ pub(crate) mod transfer;
 mod unsafe_recovery;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -91,7 +90,8 @@ pub(crate) struct PeerHandles {
 ///
 /// Methods that the node's public `async fn`s call return boxed futures. Otherwise their openraft
 /// code would be compiled again in every crate that polls them.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Replica {{ group: {group:?}, .. }}")]
 pub(crate) struct Replica {
     pub(crate) group: RaftGroupId,
     pub(crate) me: NodeId,
@@ -118,12 +118,6 @@ pub(crate) struct Replica {
     pub(crate) follower_reads: Arc<FollowerReads>,
     /// Set to true to abort whatever openraft is waiting for, so that it can stop.
     closing: Arc<watch::Sender<bool>>,
-}
-
-impl fmt::Debug for Replica {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replica").field("group", &self.group).finish_non_exhaustive()
-    }
 }
 
 /// Why a replica rejected an operation. Nothing was written.

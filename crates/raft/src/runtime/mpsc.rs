@@ -8,7 +8,6 @@
 //! several senders hold 65,536 messages, so they fill only while a replica is stuck.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
@@ -34,12 +33,16 @@ const SLOTS_KEPT: usize = 32;
 /// Creates openraft's queues.
 pub(crate) struct Channels;
 
+#[derive(derive_more::Debug)]
+#[debug("Sender")]
 pub(crate) struct Sender<T>(Arc<Shared<T>>);
 
 /// A sender that does not keep the queue open.
 pub(crate) struct WeakSender<T>(Arc<Shared<T>>);
 
 /// Dropping the receiver drops the queued messages.
+#[derive(derive_more::Debug)]
+#[debug("Receiver")]
 pub(crate) struct Receiver<T>(Arc<Shared<T>>);
 
 struct Shared<T> {
@@ -232,18 +235,6 @@ impl<T> Drop for Sender<T> {
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         self.0.close();
-    }
-}
-
-impl<T> fmt::Debug for Sender<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sender")
-    }
-}
-
-impl<T> fmt::Debug for Receiver<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Receiver")
     }
 }
 

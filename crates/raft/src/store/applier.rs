@@ -56,6 +56,8 @@ pub(crate) trait Machine: Send + Sync + 'static {
 ///
 /// The machine is boxed because openraft is generic over this type: a type parameter would compile
 /// all of openraft once for each kind of machine.
+#[derive(derive_more::Debug)]
+#[debug("Applier {{ applied: {applied:?}, .. }}")]
 pub(crate) struct Applier {
     log: Arc<Log>,
     /// Reads checkpoints.
@@ -79,12 +81,6 @@ enum Current {
     /// The snapshot came from the leader and is held in memory. It has no checkpoint file, because
     /// our log already had the snapshot's last entry, so no new segment was started for it.
     Installed(Checkpoint),
-}
-
-impl fmt::Debug for Applier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Applier").field("applied", &self.applied).finish_non_exhaustive()
-    }
 }
 
 impl Applier {

@@ -52,7 +52,8 @@ impl DiskWait {
 }
 
 /// The log storage of one Raft group. Clones read the same log.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("LogStore {{ group: {group:?}, .. }}")]
 pub(crate) struct LogStore {
     group: RaftGroupId,
     pub(crate) log: Arc<Log>,
@@ -66,12 +67,6 @@ pub(crate) struct LogStore {
     closing: watch::Receiver<bool>,
     pub(crate) disk_wait: DiskWait,
     pub(crate) start: Arc<LogStart>,
-}
-
-impl fmt::Debug for LogStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogStore").field("group", &self.group).finish_non_exhaustive()
-    }
 }
 
 impl LogStore {

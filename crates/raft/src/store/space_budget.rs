@@ -8,7 +8,6 @@
 //! is kept for them.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,13 +25,17 @@ const SETTLES_IN: Duration = Duration::from_secs(2);
 /// New work must also find room for its size divided by this, for indexes and partly filled blocks.
 const OVERHEAD_SHARE: u64 = 32;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub(crate) enum Work {
     /// The records of a snapshot.
+    #[display("the copy from the leader")]
     Copy,
+    #[display("the repair")]
     Repair,
     /// The log of a new replica.
+    #[display("the move")]
     Move,
+    #[display("compaction")]
     Compaction,
 }
 
@@ -53,17 +56,6 @@ impl NoSpace {
     /// Whether the work can fit only if its replica first deletes `bytes` of its own.
     pub(crate) const fn needs_freed(&self, bytes: u64) -> bool {
         self.is_alone && self.needed <= self.available.saturating_add(bytes)
-    }
-}
-
-impl fmt::Display for Work {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Copy => "the copy from the leader",
-            Self::Repair => "the repair",
-            Self::Move => "the move",
-            Self::Compaction => "compaction",
-        })
     }
 }
 

@@ -18,6 +18,8 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// The age from which a temporary file cannot belong to a running upload.
 const UPLOAD_AGE_MAX: Duration = Duration::from_secs(3_600);
 
+#[derive(derive_more::Debug)]
+#[debug("{}", self.config.url)]
 pub(super) struct Client {
     config: CloudConfig,
     current: Option<(Credentials, Backend)>,
@@ -77,12 +79,6 @@ impl Client {
                 _ = std::fs::remove_file(entry.path());
             }
         }
-    }
-}
-
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.config.url)
     }
 }
 

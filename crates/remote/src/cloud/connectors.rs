@@ -1,6 +1,5 @@
 //! The library's two HTTP clients: one for the store, and one for the services that issue tokens.
 
-use std::fmt;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -20,7 +19,8 @@ use super::plaintext;
 use super::responses::Expected;
 
 /// Sends requests to the store, and checks that the responses come from it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("StoreConnector {{ .. }}")]
 pub(super) struct StoreConnector {
     pool: Arc<Pool>,
     checksum: UploadChecksum,
@@ -68,12 +68,6 @@ impl HttpService for StoreConnector {
         let expected = Expected::of(&request);
         let response = self.pool.send(request).await?;
         expected.check(response).await
-    }
-}
-
-impl fmt::Debug for StoreConnector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StoreConnector").finish_non_exhaustive()
     }
 }
 

@@ -10,7 +10,8 @@ use percent_encoding::percent_decode_str;
 use super::plaintext::is_loopback;
 
 /// An HTTP proxy. `Display` and `Debug` show `***` instead of its user name and password.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("{self}")]
 pub struct Proxy {
     host: String,
     port: u16,
@@ -64,12 +65,6 @@ impl fmt::Display for Proxy {
         let login = if self.authorization.is_some() { "***@" } else { "" };
         let scheme = if self.has_tls { "https" } else { "http" };
         write!(f, "{scheme}://{login}{}:{}", self.host, self.port)
-    }
-}
-
-impl fmt::Debug for Proxy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

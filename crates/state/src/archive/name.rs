@@ -1,6 +1,5 @@
 //! The parts of an object's name.
 
-use std::fmt;
 
 use tidelog_types::{Term, TopicId};
 
@@ -17,7 +16,8 @@ pub struct Origin {
 }
 
 /// The last part of an object's name. No id is used twice, so no object is ever overwritten.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{number:020}-{}-{nonce:016x}", self.term.0)]
 pub struct ObjectId {
     /// The end offset of a data object or a page, or the serial number of any other object.
     pub number: u64,
@@ -71,11 +71,5 @@ impl ObjectId {
             u64::from_str_radix(nonce, 16).ok()?,
         );
         (i64::try_from(id.number).is_ok() && id.to_string() == text).then_some(id)
-    }
-}
-
-impl fmt::Display for ObjectId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:020}-{}-{:016x}", self.number, self.term.0, self.nonce)
     }
 }

@@ -22,19 +22,14 @@ pub const ADDRESS_BYTES_MAX: usize = 255;
 pub const RACK_BYTES_MAX: usize = 255;
 
 /// The cluster id, generated once at bootstrap and displayed as a UUID.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{self}")]
 pub struct ClusterId(pub u128);
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Reuse the UUID formatting of topic ids.
         tidelog_types::TopicId(self.0).fmt(f)
-    }
-}
-
-impl fmt::Debug for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -9,7 +9,8 @@ use tidelog_types::FeatureLevel;
 use super::config_rule::Rule;
 
 /// A topic config.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{}", self.name())]
 pub enum ConfigKey {
     /// `cleanup.policy`: how old records are removed. One of `delete` (the default), `compact`
     /// (keep the latest record per key) or `compact,delete`.
@@ -174,12 +175,6 @@ impl ConfigKey {
             Self::SegmentBytes => Rule::number(64 * MIB, 4096..=1024 * MIB, "bytes"),
             Self::SegmentMs => Rule::number(7 * DAY_MS, 1..=i64::MAX, "ms"),
         }
-    }
-}
-
-impl fmt::Display for ConfigKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

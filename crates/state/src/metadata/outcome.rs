@@ -1,7 +1,6 @@
 //! The result of a metadata command, and its encoding. The controller sends it back to the broker
 //! that forwarded the command.
 
-use std::fmt;
 
 use tidelog_types::{ErrorCode, FeatureLevel, Incarnation, NodeId, ProducerId, TopicId};
 
@@ -86,7 +85,8 @@ pub enum Outcome {
 }
 
 /// Why a command was rejected. A rejected command changes nothing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{code}: {message}")]
 pub struct Rejection {
     /// The error code, for programs.
     pub code: ErrorCode,
@@ -105,12 +105,6 @@ impl Rejection {
 
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
-    }
-}
-
-impl fmt::Display for Rejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.message)
     }
 }
 

@@ -10,7 +10,6 @@
 //! broker is downgraded to an old build and registers again, it replaces all its addresses, which
 //! drops its outdated entry. The recorded versions are therefore correct with any mix of builds.
 
-use std::fmt;
 
 use tidelog_types::{FeatureLevel, FeatureLevels};
 
@@ -29,7 +28,9 @@ const PORT: u16 = 1;
 const WORD_BYTES_MAX: usize = 64;
 
 /// The build that a broker runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+// Displayed as `tidelog 0.1.0 (4f2a)`.
+#[display("tidelog {version} ({commit})")]
 pub struct Software {
     version: String,
     commit: String,
@@ -96,13 +97,6 @@ impl Software {
         // Accept only the canonical form, so that decoding and encoding again gives the same bytes.
         let is_same = software.to_address() == *address;
         is_same.then_some(software)
-    }
-}
-
-/// Displayed as `tidelog 0.1.0 (4f2a)`.
-impl fmt::Display for Software {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "tidelog {} ({})", self.version, self.commit)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Stops retention from deleting recent records when the leader's clock jumps forward.
 
-use std::fmt;
 
 use tidelog_types::Timestamp;
 
@@ -15,17 +14,11 @@ pub const CLOCK_STEP_MS_MAX: i64 = 60 * 60 * 1_000;
 /// Each failed check moves the reference time forward by [`CLOCK_STEP_MS_MAX`], or by a thousandth
 /// of the jump if that is more. If the clock was right after all, the reference time eventually
 /// catches up and retention resumes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("the clock jumped {ahead_ms} ms forward; the limit is {CLOCK_STEP_MS_MAX} ms")]
 pub struct ClockJump {
     /// How far the clock is ahead of the last trusted time.
     pub ahead_ms: i64,
-}
-
-impl fmt::Display for ClockJump {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { ahead_ms } = self;
-        write!(f, "the clock jumped {ahead_ms} ms forward; the limit is {CLOCK_STEP_MS_MAX} ms")
-    }
 }
 
 impl std::error::Error for ClockJump {}

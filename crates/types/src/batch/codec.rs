@@ -11,7 +11,6 @@ mod snappy;
 #[cfg(feature = "zstd")]
 mod zstd;
 
-use std::fmt;
 
 use bytes::BytesMut;
 
@@ -19,7 +18,8 @@ use super::layout::HEADER_BYTES;
 use super::{BatchError, layout};
 
 /// A compression codec, numbered as in Kafka.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("{}", self.name())]
 pub enum Codec {
     /// Not compressed.
     #[default]
@@ -118,12 +118,6 @@ impl Codec {
     pub(super) fn from_attributes(attributes: i16) -> Result<Self, BatchError> {
         let number = (attributes & layout::CODEC_BITS) as u8;
         Self::from_number(number).ok_or(BatchError::Codec { number })
-    }
-}
-
-impl fmt::Display for Codec {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

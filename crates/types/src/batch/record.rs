@@ -1,6 +1,5 @@
 //! Decoded records, and the parser that finds them in a batch.
 
-use std::fmt;
 use std::ops::{Deref, Range};
 
 use bytes::Bytes;
@@ -36,7 +35,9 @@ pub struct Header {
 }
 
 /// The name of a header: text over shared bytes, cheap to clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display, derive_more::Debug)]
+#[display("{}", self.as_str())]
+#[debug("{:?}", self.as_str())]
 pub struct HeaderName(Bytes);
 
 impl HeaderName {
@@ -91,18 +92,6 @@ impl PartialEq<str> for HeaderName {
 impl PartialEq<&str> for HeaderName {
     fn eq(&self, other: &&str) -> bool {
         self.0 == other.as_bytes()
-    }
-}
-
-impl fmt::Display for HeaderName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl fmt::Debug for HeaderName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self.as_str(), f)
     }
 }
 

@@ -8,7 +8,6 @@ mod buffer;
 mod progress;
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
@@ -57,6 +56,8 @@ pub(crate) enum Pause {
 /// Delivering a record and marking it as processed take the same lock as stopping the cursor, so a
 /// stopped cursor never delivers another record. Each record points to the cursor that delivered
 /// it. Marking a record from before a seek therefore does not affect the new cursor.
+#[derive(derive_more::Debug)]
+#[debug("Cursor {{ partition: {partition:?}, granted_epoch: {granted_epoch:?}, .. }}")]
 pub(crate) struct Cursor {
     pub(crate) partition: TopicPartition,
     pub(super) topic_id: String,
@@ -272,15 +273,6 @@ impl State {
         if let Some(fetcher) = self.fetcher.take() {
             fetcher.abort();
         }
-    }
-}
-
-impl fmt::Debug for Cursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cursor")
-            .field("partition", &self.partition)
-            .field("granted_epoch", &self.granted_epoch)
-            .finish_non_exhaustive()
     }
 }
 

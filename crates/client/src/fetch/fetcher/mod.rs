@@ -22,6 +22,7 @@ use crate::{Error, Position, ReadError, Until};
 const UNKNOWN_TOPIC_MAX: u32 = 10;
 
 /// Why a fetch stream ended early.
+#[derive(derive_more::From)]
 enum Failure {
     /// A retriable failure. The fetcher reconnects to the current leader.
     Interrupted(Error),
@@ -31,13 +32,8 @@ enum Failure {
     /// The fetcher continues at once on its new [`Route`].
     Rerouted,
     /// A permanent failure.
+    #[from]
     Final(ReadError),
-}
-
-impl From<ReadError> for Failure {
-    fn from(error: ReadError) -> Self {
-        Self::Final(error)
-    }
 }
 
 /// Fetches one partition and passes its records to `sink`.

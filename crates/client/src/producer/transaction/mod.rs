@@ -12,7 +12,6 @@ mod error;
 mod scope;
 mod state;
 
-use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -60,6 +59,8 @@ use crate::{Consumer, ConsumerHandle, ConsumerRecord, Error};
 /// # Ok(())
 /// # }
 /// ```
+#[derive(derive_more::Debug)]
+#[debug("TransactionalProducer {{ id: {id:?}, .. }}")]
 pub struct TransactionalProducer {
     id: TransactionalId,
     monitor: Monitor,
@@ -116,14 +117,10 @@ impl TransactionalProducer {
     }
 }
 
-impl fmt::Debug for TransactionalProducer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TransactionalProducer").field("id", &self.id).finish_non_exhaustive()
-    }
-}
-
 /// An open transaction. Dropping it aborts it in the background.
+#[derive(derive_more::Debug)]
 #[must_use = "a transaction is aborted unless it is committed"]
+#[debug("Transaction {{ .. }}")]
 pub struct Transaction<'a> {
     /// `None` once the transaction is being ended.
     open: Option<Open>,
@@ -192,12 +189,6 @@ impl Drop for Transaction<'_> {
             // Without a runtime, the next `begin` or the transaction's timeout completes the abort.
             drop(Handle::try_current().map(|runtime| runtime.spawn(abort)));
         }
-    }
-}
-
-impl fmt::Debug for Transaction<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Transaction").finish_non_exhaustive()
     }
 }
 

@@ -2,7 +2,6 @@
 
 mod resolution;
 
-use std::fmt;
 use std::sync::Arc;
 
 use apache_avro::Schema;
@@ -34,7 +33,8 @@ use crate::schemas::{SchemaFormat, SchemaId};
 /// let codec = tidelog_client::typed::Avro::new(schema)?;
 /// # Ok::<(), tidelog_client::typed::CodecError>(())
 /// ```
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Avro({:?})", self.0.text)]
 pub struct Avro(Arc<Parsed>);
 
 struct Parsed {
@@ -95,12 +95,6 @@ impl Avro {
 fn mismatch(error: apache_avro::Error) -> CodecError {
     let rule = "its name and the types of its fields must be those of the Avro schema";
     CodecError::invalid(format!("the Rust type does not fit, {rule}: {error}"))
-}
-
-impl fmt::Debug for Avro {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Avro").field(&self.0.text).finish()
-    }
 }
 
 impl<T: Serialize + ?Sized> Encode<T> for Avro {

@@ -253,14 +253,9 @@ impl PartitionEnd {
 }
 
 /// A checksum, formatted as 8 hex digits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{_0:08x}")]
 pub(super) struct Crc(pub(super) u32);
-
-impl std::fmt::Display for Crc {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:08x}", self.0)
-    }
-}
 
 impl Serialize for Crc {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -16,7 +16,6 @@ use crate::terminal::record::{Consumed, parse_consumed, reason};
 
 /// Why a file is not a valid backup. Line numbers start at 1.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum Damage {
     /// The file cannot be read.
     #[error("cannot be read")]

@@ -8,7 +8,6 @@ use crate::lab::local;
 
 /// An error that aborts the demo.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A broker process could not be started or controlled.
     #[error(transparent)]

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 /// An error from a local cluster.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A file, directory or process is not accessible.
     #[error("cannot {action} {}", path.display())]

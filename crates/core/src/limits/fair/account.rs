@@ -1,7 +1,6 @@
 //! What one connection holds of each shared limit.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
@@ -20,6 +19,8 @@ use crate::{Error, Limit};
 const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The holdings of a connection, or of the broker's own work.
+#[derive(derive_more::Debug)]
+#[debug("Account {{ held_bytes: {:?}, .. }}", self.held_bytes())]
 pub struct Account {
     usage: [Usage; Limit::ALL.len()],
     /// One bit for each limit.
@@ -177,11 +178,5 @@ impl Account {
                 .wrapping_add(of(Limit::FetchBytes).wrapping_mul(FETCH_COPIES as usize)),
             _ => of(limit),
         }
-    }
-}
-
-impl fmt::Debug for Account {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Account").field("held_bytes", &self.held_bytes()).finish_non_exhaustive()
     }
 }

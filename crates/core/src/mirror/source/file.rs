@@ -1,7 +1,6 @@
 //! The file that describes a source. `docs/mirrors-reference.md` lists its keys.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use std::path::{Path, PathBuf};
 
@@ -79,8 +78,9 @@ pub(super) struct TidelogSection {
 }
 
 /// A password, which neither `Debug` nor a parse error shows.
-#[derive(Clone, Default, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Default, Deserialize, PartialEq, Eq, derive_more::Debug)]
 #[serde(try_from = "toml::Value")]
+#[debug("(hidden)")]
 pub(super) struct Secret(pub(super) String);
 
 impl SourceFile {
@@ -191,12 +191,6 @@ impl TryFrom<toml::Value> for Secret {
 
     fn try_from(value: toml::Value) -> Result<Self, Self::Error> {
         value.as_str().map(|text| Self(text.to_owned())).ok_or("a password must be in quotes")
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
     }
 }
 

@@ -28,7 +28,8 @@ const SETTINGS_PREFIX: &str = "settings ";
 pub(super) type Memory = BTreeMap<String, Versions>;
 
 /// A version of a subject. Sorting by id puts references first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("version {number} of subject {subject}")]
 struct Key<'a> {
     id: SchemaId,
     subject: &'a str,
@@ -336,11 +337,5 @@ impl<'a> Key<'a> {
             },
         )
         .await
-    }
-}
-
-impl std::fmt::Display for Key<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "version {} of subject {}", self.number, self.subject)
     }
 }

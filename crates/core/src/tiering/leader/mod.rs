@@ -46,8 +46,9 @@ use super::worker::{Request, Worker};
 use super::{StoreError, failed};
 
 /// A worker, during one term in which its replica leads.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub(super) struct Leader<'a> {
+    #[deref(forward)]
     worker: &'a Worker,
     term: Term,
     /// The highest number of a manifest in the store, once it has been listed.
@@ -86,14 +87,6 @@ enum Step {
     /// There may be more to do now.
     Worked,
     Idle,
-}
-
-impl Deref for Leader<'_> {
-    type Target = Worker;
-
-    fn deref(&self) -> &Worker {
-        self.worker
-    }
 }
 
 impl<'a> Leader<'a> {

@@ -1,6 +1,5 @@
 //! File handles whose descriptors can be closed and reopened, and the choice of which one to close.
 
-use std::fmt;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::Path;
@@ -18,6 +17,9 @@ use crate::disk::{Disk, File, Open, Source};
 const SEARCH_MAX: usize = 64;
 
 /// The state that all handles of one [`BoundedDisk`](super::BoundedDisk) share.
+#[derive(derive_more::Debug)]
+// The table of handles would make the output very long.
+#[debug("Pool {{ open_files_max: {open_files_max}, .. }}")]
 pub(super) struct Pool {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) table: Table,
@@ -61,13 +63,6 @@ impl Pool {
     fn close_one(&self, victim: Victim, tries: usize) -> bool {
         let mut candidates = std::iter::from_fn(|| self.table.next_open()).take(tries);
         candidates.any(|handle| handle.try_close(self, victim))
-    }
-}
-
-impl fmt::Debug for Pool {
-    /// Omits the table of handles, which would make the output very long.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pool").field("open_files_max", &self.open_files_max).finish_non_exhaustive()
     }
 }
 

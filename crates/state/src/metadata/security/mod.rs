@@ -8,7 +8,6 @@ mod change;
 mod encoding;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use tidelog_types::Timestamp;
@@ -62,7 +61,8 @@ impl User {
 }
 
 /// An API token.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("token {id:016x} of user {user}")]
 pub struct Token {
     /// The random id, which is part of the token's text.
     pub id: u64,
@@ -87,12 +87,6 @@ impl Token {
     #[must_use]
     pub const fn new(id: u64, user: String, hash: [u8; 32], created: Timestamp) -> Self {
         Self { id, user, hash, description: String::new(), created, expires: None }
-    }
-}
-
-impl fmt::Debug for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "token {:016x} of user {}", self.id, self.user)
     }
 }
 
