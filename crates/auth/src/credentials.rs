@@ -1,6 +1,5 @@
 //! The credentials that a client sends in a single message.
 
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 

@@ -5,7 +5,6 @@
 //! the message types behind [`AnyCodec`] instead. No message is copied: it is encoded directly into
 //! tonic's buffer, and decoded from a slice that shares tonic's buffer.
 
-
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use tonic::body::Body;

@@ -284,6 +284,13 @@ impl FeatureLevels {
     pub fn contains(self, level: FeatureLevel) -> bool {
         (self.min..=self.max).contains(&level)
     }
+
+    /// Whether these are the levels of release 0.2.0 or an earlier one. Such a broker also serves
+    /// below [`FeatureLevel::SERVES_FROM`], where later ones wait for the level to be raised.
+    #[must_use]
+    pub fn is_older_release(self) -> bool {
+        self.max <= FeatureLevel::SERVES_FROM
+    }
 }
 
 impl fmt::Display for FeatureLevels {

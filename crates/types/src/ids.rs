@@ -4,11 +4,15 @@ use std::fmt;
 use std::str::FromStr;
 
 /// A broker's id, unique in the cluster. The operator or the cluster assigns it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display,
+)]
 pub struct BrokerId(pub u32);
 
 /// A counter that the metadata Raft group increments each time a broker rejoins with an empty disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display,
+)]
 pub struct Incarnation(pub u32);
 
 /// A Raft node: a broker id, plus a counter (the incarnation) that increases each time that broker
@@ -16,7 +20,9 @@ pub struct Incarnation(pub u32);
 ///
 /// Raft is unsafe if a voter forgets its vote, so a broker that lost its disk rejoins as a
 /// different node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display,
+)]
 #[display("{broker}.{incarnation}")]
 pub struct NodeId {
     /// The broker.
@@ -47,7 +53,9 @@ impl NodeId {
 }
 
 /// The number of a partition in its topic, from zero.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display,
+)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize), serde(transparent))]
 pub struct PartitionId(pub u32);
 

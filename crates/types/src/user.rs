@@ -1,6 +1,5 @@
 //! Users: their names, password mechanisms and quotas.
 
-
 /// The user that the administrator's token authenticates as.
 pub const ADMIN_USER: &str = "admin";
 

@@ -20,7 +20,6 @@ mod outbox;
 mod stats;
 mod work;
 
-
 use tokio::task::JoinHandle;
 
 pub use attempts::Retry;

@@ -38,7 +38,6 @@ mod producer;
 mod protobuf;
 mod registry;
 
-
 use bytes::Bytes;
 use tidelog_types::{Offset, TopicName};
 

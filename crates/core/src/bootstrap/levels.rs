@@ -27,7 +27,7 @@ pub(super) fn check_feature_level<'a>(
 /// Fails if `other` runs an older release below [`SERVES_FROM`]. This broker would be held beside it,
 /// and each further step of a rolling upgrade would take more partitions offline.
 fn check_not_serving_below(level: FeatureLevel, other: &PeerIdentity) -> Result<(), String> {
-    if level >= SERVES_FROM || other.levels.max > SERVES_FROM {
+    if level >= SERVES_FROM || !other.levels.is_older_release() {
         return Ok(());
     }
     Err(format!(

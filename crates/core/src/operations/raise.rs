@@ -72,7 +72,7 @@ async fn raise(core: &Core, cluster: &Cluster) {
 
 /// The brokers whose registered version would serve below [`SERVES_FROM`], and so may still be running.
 pub(crate) fn awaited(machine: &Machine) -> Vec<BrokerId> {
-    let is_older = |broker: &&Broker| broker.levels().max <= SERVES_FROM;
+    let is_older = |broker: &&Broker| broker.levels().is_older_release();
     machine.brokers().filter(is_older).map(|broker| broker.id).collect()
 }
 

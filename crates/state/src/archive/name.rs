@@ -1,6 +1,5 @@
 //! The parts of an object's name.
 
-
 use tidelog_types::{Term, TopicId};
 
 use super::Row;

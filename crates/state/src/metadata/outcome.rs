@@ -1,7 +1,6 @@
 //! The result of a metadata command, and its encoding. The controller sends it back to the broker
 //! that forwarded the command.
 
-
 use tidelog_types::{ErrorCode, FeatureLevel, Incarnation, NodeId, ProducerId, TopicId};
 
 use super::ClusterId;

@@ -10,7 +10,6 @@
 //! broker is downgraded to an old build and registers again, it replaces all its addresses, which
 //! drops its outdated entry. The recorded versions are therefore correct with any mix of builds.
 
-
 use tidelog_types::{FeatureLevel, FeatureLevels};
 
 use super::Address;

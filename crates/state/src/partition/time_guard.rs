@@ -1,6 +1,5 @@
 //! Stops retention from deleting recent records when the leader's clock jumps forward.
 
-
 use tidelog_types::Timestamp;
 
 /// How far the clock may advance between two retention checks and still be trusted: 1 hour. A lower

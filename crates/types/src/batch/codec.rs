@@ -11,7 +11,6 @@ mod snappy;
 #[cfg(feature = "zstd")]
 mod zstd;
 
-
 use bytes::BytesMut;
 
 use super::layout::HEADER_BYTES;

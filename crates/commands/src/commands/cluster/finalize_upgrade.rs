@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::{BrokerDescription, ClusterDescription, Finalized};
-use tidelog_types::{BrokerId, FeatureLevel};
+use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels};
 
 use crate::connection::connect;
 use crate::terminal::{Column, Failure, Globals, Page, confirm, ids, warn};
@@ -79,9 +79,7 @@ pub(super) async fn run(
 
 /// Fails if a broker runs an older release. It could get the request, and would ignore `--without`.
 fn refuse_older_broker(cluster: &ClusterDescription) -> Result<(), Failure> {
-    let is_older = |broker: &&BrokerDescription| {
-        broker.alive && newest_level(broker) <= FeatureLevel::SERVES_FROM
-    };
+    let is_older = |broker: &&BrokerDescription| broker.alive && levels(broker).is_older_release();
     match cluster.brokers.iter().find(is_older) {
         Some(broker) if cluster.feature_level < FeatureLevel::SERVES_FROM => {
             let failure = Failure::new(format!("broker {} is running an older version", broker.id));
@@ -91,17 +89,17 @@ fn refuse_older_broker(cluster: &ClusterDescription) -> Result<(), Failure> {
     }
 }
 
-fn newest_level(broker: &BrokerDescription) -> FeatureLevel {
-    broker.software.as_ref().map_or(FeatureLevel::FIRST, |software| software.levels.max)
+fn levels(broker: &BrokerDescription) -> FeatureLevels {
+    broker.software.as_ref().map_or(FeatureLevels::UNREPORTED, |software| software.levels)
 }
 
 /// Returns the brokers that support no feature level above `level`, and so keep the cluster from
 /// going higher. Returns an empty list if that is true of every broker.
 fn behind(cluster: &ClusterDescription, level: FeatureLevel) -> Vec<u32> {
-    if cluster.brokers.iter().all(|broker| newest_level(broker) <= level) {
+    if cluster.brokers.iter().all(|broker| levels(broker).max <= level) {
         return Vec::new();
     }
-    let behind = cluster.brokers.iter().filter(|broker| newest_level(broker) <= level);
+    let behind = cluster.brokers.iter().filter(|broker| levels(broker).max <= level);
     behind.map(|broker| broker.id.0).collect()
 }
 

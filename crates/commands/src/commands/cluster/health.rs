@@ -8,7 +8,7 @@ use clap::Args;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::admin::{self, BrokerDescription, Health, HealthStatus};
-use tidelog_types::{FeatureLevel, Timestamp, TopicPartition};
+use tidelog_types::{Timestamp, TopicPartition};
 use tokio::time::{sleep, timeout};
 
 use super::outage::Outage;
@@ -148,38 +148,16 @@ async fn refresh(globals: &Globals, client: &mut Option<Client>) -> Result<Healt
         Some(client) => client,
         None => connect(globals).await?,
     };
-    let health = ask(&connected).await?.into();
+    let health = connected.admin().health().await?.into();
     *client = Some(connected);
     Ok(health)
 }
 
 /// Fetches the cluster's health.
 pub(crate) async fn fetch(client: &Client) -> Result<HealthView, Failure> {
-    let mut view = HealthView::from(ask(client).await?);
+    let mut view = HealthView::from(client.admin().health().await?);
     view.add_warnings(client).await;
     Ok(view)
-}
-
-/// A broker of an older release cannot tell that the upgraded ones wait for it, so this checks that.
-async fn ask(client: &Client) -> Result<Health, Failure> {
-    let mut health = client.admin().health().await?;
-    // A cluster without a controller is unavailable anyway, and may not have formed.
-    if health.controller.is_none() {
-        return Ok(health);
-    }
-    let cluster = client.admin().cluster().await?;
-    let is_upgraded = |broker: &BrokerDescription| {
-        broker.software.as_ref().is_some_and(|known| known.levels.max > FeatureLevel::SERVES_FROM)
-    };
-    if cluster.feature_level < FeatureLevel::SERVES_FROM && cluster.brokers.iter().any(is_upgraded)
-    {
-        health.status = HealthStatus::Unavailable;
-        health.summary = format!(
-            "broker {} is running an older version, and must be started with this one",
-            health.answered_by
-        );
-    }
-    Ok(health)
 }
 
 /// Returns `None` if the broker is too old to have warnings, or the caller may not see them.
