@@ -2,7 +2,6 @@
 //!
 //! The secret has 256 random bits and cannot be guessed, so a plain SHA-256 hash protects it.
 
-use std::fmt;
 use std::str::FromStr;
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
@@ -68,8 +67,9 @@ fn is_hex(text: &str, digits: usize) -> bool {
 }
 
 /// The SHA-256 hash of a token's text, written as 64 hexadecimal digits.
-#[derive(Clone, Copy, Eq, derive_more::Debug)]
+#[derive(Clone, Copy, Eq, derive_more::Debug, derive_more::Display)]
 #[debug("TokenHash(***)")]
+#[display("{}", HEX.encode_display(_0))]
 pub struct TokenHash(pub [u8; 32]);
 
 impl TokenHash {
@@ -83,12 +83,6 @@ impl TokenHash {
 impl PartialEq for TokenHash {
     fn eq(&self, other: &Self) -> bool {
         self.0.ct_eq(&other.0).into()
-    }
-}
-
-impl fmt::Display for TokenHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        HEX.encode_write(&self.0, f)
     }
 }
 

@@ -132,7 +132,6 @@ mod partition;
 mod replica;
 mod runtime;
 mod signals;
-mod sources;
 mod store;
 mod throttle;
 
@@ -172,7 +171,6 @@ pub use replica::reconfigure::{MemberError, MemberStep, Target};
 pub use replica::status::RaftStatus;
 pub use replica::transfer::TransferError;
 pub use signals::Signals;
-pub use sources::with_sources;
 pub use store::disk_space::DiskSpace;
 pub use store::group_changes::GroupChange;
 pub use store::log_store::REPLICA_CLOSED;

@@ -5,7 +5,6 @@ mod write;
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::fmt;
 
 pub(crate) use parse::parse;
 pub(crate) use write::{compact, pretty, separate, write_base64, write_float, write_string};
@@ -73,9 +72,10 @@ fn position(members: &[Member<'_>], key: &str) -> Option<usize> {
 }
 
 /// A finite number. A whole number is an `Integer` if it fits, even if it was written as `1.0`.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, derive_more::Display)]
 pub(crate) enum Number {
     Integer(i128),
+    #[display("{_0:?}")]
     Float(f64),
 }
 
@@ -106,15 +106,6 @@ impl PartialOrd for Number {
         match (self, other) {
             (Self::Integer(a), Self::Integer(b)) => a.partial_cmp(b),
             _ => self.to_f64().partial_cmp(&other.to_f64()),
-        }
-    }
-}
-
-impl fmt::Display for Number {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Integer(value) => write!(f, "{value}"),
-            Self::Float(value) => write!(f, "{value:?}"),
         }
     }
 }

@@ -60,8 +60,20 @@ impl NodeId {
 pub struct PartitionId(pub u32);
 
 /// A topic's UUID. A topic that is deleted and recreated under the same name gets a new id.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[derive(
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    derive_more::Debug,
+    derive_more::Display,
+)]
 #[debug("{self}")]
+#[display("{}", uuid::Uuid::from_u128(*_0).hyphenated())]
 pub struct TopicId(pub u128);
 
 impl TopicId {
@@ -72,12 +84,6 @@ impl TopicId {
     #[must_use]
     pub const fn is_internal(self) -> bool {
         self.0 < 256
-    }
-}
-
-impl fmt::Display for TopicId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        uuid::Uuid::from_u128(self.0).hyphenated().fmt(f)
     }
 }
 

@@ -59,7 +59,6 @@ mod names;
 #[doc(hidden)]
 pub mod opaque;
 pub mod partitioner;
-mod plural;
 mod positions;
 pub mod queue;
 pub mod schema;
@@ -67,6 +66,7 @@ mod shell_word;
 pub mod sync;
 pub mod transaction;
 pub mod user;
+mod wording;
 
 #[doc(hidden)]
 pub use disk_usage::DiskUsage;
@@ -85,11 +85,11 @@ pub use names::{
     AUDIT_TOPIC, CONSUMER_GROUPS_TOPIC, InvalidTopicName, TOPIC_NAME_BYTES_MAX, TopicName,
     TopicPartition,
 };
-#[doc(hidden)]
-pub use plural::plural;
 pub use positions::{LogIndex, LogPosition, Offset, Term, Timestamp};
 #[doc(hidden)]
 pub use shell_word::shell_word;
+#[doc(hidden)]
+pub use wording::{plural, thousands, with_sources};
 
 /// Whether the named bug is injected. See the `canary` module.
 #[cfg(tidelog_faults)]

@@ -1,7 +1,6 @@
 //! A pointer that hides the fields of a large type from the compiler's trait solver.
 
 use std::borrow::Borrow;
-use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -10,6 +9,9 @@ use std::sync::Arc;
 /// For every future that must be `Send`, the compiler walks all fields that the future can reach.
 /// Most futures of a broker can reach its entire state. The walk stops at this type, at the cost of
 /// one indirect call per access. Clones refer to the same value.
+#[derive(derive_more::Debug)]
+#[debug(bound(T: std::fmt::Debug))]
+#[debug("{:?}", **self)]
 pub struct Opaque<T>(Arc<dyn Borrow<T> + Send + Sync>);
 
 impl<T: Send + Sync + 'static> Opaque<T> {
@@ -36,11 +38,5 @@ impl<T> Clone for Opaque<T> {
 impl<T: Default + Send + Sync + 'static> Default for Opaque<T> {
     fn default() -> Self {
         Self::new(T::default())
-    }
-}
-
-impl<T: fmt::Debug> fmt::Debug for Opaque<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        T::fmt(self, f)
     }
 }

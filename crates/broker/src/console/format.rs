@@ -23,13 +23,8 @@ pub(super) fn visible(text: &str) -> Cow<'_, str> {
 
 /// A whole number with thousands separators.
 pub(super) fn count(number: f64) -> String {
-    let digits = format!("{:.0}", number.abs());
-    let mut text = String::from(if number <= -0.5 { "-" } else { "" });
-    for (index, digit) in digits.chars().enumerate() {
-        text.extend((index > 0 && (digits.len() - index).is_multiple_of(3)).then_some(','));
-        text.push(digit);
-    }
-    text
+    let sign = if number <= -0.5 { "-" } else { "" };
+    format!("{sign}{}", tidelog_types::thousands(number.abs().round_ties_even() as u64))
 }
 
 /// A number with its noun, such as "1 partition" or "2 partitions".

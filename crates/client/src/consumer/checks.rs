@@ -5,13 +5,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_types::{Offset, TopicPartition};
+use tidelog_types::{Offset, TopicPartition, with_sources};
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::core::Core;
 use crate::Error;
-use crate::monitor::{EventKind, chain};
+use crate::monitor::EventKind;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a subscribed topic is looked up again while it does not exist.
@@ -42,7 +42,7 @@ async fn check_partitions(core: &Core) -> Infallible {
         for cursor in owned.iter().filter(|cursor| !cursor.is_stopped()) {
             let partition = &cursor.partition;
             if let Some(error) = cursor.failure() {
-                reporter.report_in(partition, EventKind::PartitionStopped, chain(&error));
+                reporter.report_in(partition, EventKind::PartitionStopped, with_sources(&error));
             }
             let Some((offset, is_overtaken)) = cursor.abandoned() else { continue };
             let since = before.remove(partition).filter(|it| it.0 == offset).map_or(now, |it| it.1);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{TopicName, TopicPartition};
+use tidelog_types::{TopicName, TopicPartition, with_sources};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::config::Config;
@@ -19,7 +19,7 @@ use super::{CommitError, ConsumeError};
 use crate::cluster::Cluster;
 use crate::fetch::{Credit, FetchPosition, Fetcher, Source};
 use crate::group::GroupClient;
-use crate::monitor::{EventKind, chain};
+use crate::monitor::EventKind;
 use crate::{Admin, CommittedOffset, Error, Position};
 
 /// The state shared by a consumer and its background tasks. Only the task that manages the group
@@ -401,7 +401,7 @@ impl Core {
 
     /// Reports the error that ends the consumer, and returns it for `Consumer::close`.
     pub(super) fn fail(&self, error: ConsumeError) -> Result<(), CommitError> {
-        self.session.reporter.fail(chain(&error));
+        self.session.reporter.fail(with_sources(&error));
         self.report_error(error.clone());
         Err(CommitError::Failed(Box::new(error)))
     }
@@ -412,7 +412,7 @@ impl Core {
         if let Err(error) = &outcome
             && !matches!(error, CommitError::Failed(_))
         {
-            self.session.reporter.report(EventKind::CommitFailed, chain(error));
+            self.session.reporter.report(EventKind::CommitFailed, with_sources(error));
         }
         self.session.reporter.stop();
         self.outcome.send_replace(Some(outcome));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tidelog_types::TopicPartition;
+use tidelog_types::{TopicPartition, with_sources};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
@@ -15,7 +15,7 @@ use super::membership::{End, Membership};
 use super::{CommitError, ConsumeError, checks};
 use crate::Error;
 use crate::cluster::Backoff;
-use crate::monitor::{EventKind, chain};
+use crate::monitor::EventKind;
 
 /// The timeout for leaving the group. It also limits the last offset commit when the consumer
 /// leaves because the application stopped processing records.
@@ -127,7 +127,9 @@ async fn commit_last(core: &Core) -> Result<(), CommitError> {
     let owned = core.owned();
     owned.iter().for_each(|cursor| cursor.stop());
     let outcome = core.commit_marked(&owned, LEAVE_TIMEOUT + core.cluster.slack()).await;
-    outcome.inspect_err(|error| core.session.reporter.report(EventKind::CommitFailed, chain(error)))
+    outcome.inspect_err(|error| {
+        core.session.reporter.report(EventKind::CommitFailed, with_sources(error))
+    })
 }
 
 /// Leaves the group after another error. If this fails too, the session expires instead.

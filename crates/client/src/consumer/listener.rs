@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_types::TopicPartition;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{TopicPartition, with_sources};
 
 use super::core::Core;
 use super::{ConsumeError, ConsumerHandle};
 use crate::BoxError;
 use crate::callback::supervise;
-use crate::monitor::{EventKind, chain};
+use crate::monitor::EventKind;
 
 /// Receives callbacks when partitions are assigned, revoked or lost. The callbacks run one at a time,
 /// and heartbeats continue while they run.
@@ -119,7 +119,7 @@ impl Core {
         let result =
             supervise(&self.session.reporter, EventKind::SlowCallback, describe, call).await;
         *self.unfinished_callback.locked() = None;
-        let result = result.and_then(|returned| returned.map_err(|error| chain(&*error)));
+        let result = result.and_then(|returned| returned.map_err(|error| with_sources(&*error)));
         result.map_err(|reason| ConsumeError::Callback { callback, reason })
     }
 }

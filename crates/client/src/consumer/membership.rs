@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_types::ErrorCode;
+use tidelog_types::{ErrorCode, with_sources};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tracing::{debug, info};
 
@@ -22,7 +22,7 @@ use super::reconcile::{Step, reconcile, release_all};
 use super::{CommitError, ConsumeError};
 use crate::Error;
 use crate::cluster::{ANY_BROKER, maybe};
-use crate::monitor::{EventKind, chain};
+use crate::monitor::EventKind;
 
 /// How often the processing deadline is checked, per length of the deadline.
 const CHECKS_PER_DEADLINE: u32 = 8;
@@ -256,7 +256,7 @@ async fn auto_commit(core: Arc<Core>) {
     // Only the last commit of a partition that is being released lists its finished records.
     owned.retain(|cursor| !(core.config.shares_finished && cursor.is_stopped()));
     if let Err(error) = core.commit_marked(&owned, within).await {
-        core.session.reporter.report(EventKind::CommitFailed, chain(&error));
+        core.session.reporter.report(EventKind::CommitFailed, with_sources(&error));
     }
 }
 

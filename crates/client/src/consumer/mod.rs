@@ -34,7 +34,6 @@ mod start;
 mod streams;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -94,6 +93,10 @@ use event::{Event, Taken};
 ///
 /// If it is dropped without [`Consumer::close`], it commits and leaves the group in the background,
 /// on a best-effort basis.
+#[derive(derive_more::Debug)]
+#[debug(
+    "Consumer {{ group: {:?}, assignment: {:?}, .. }}", handle.core.calls.group(), self.assignment()
+)]
 pub struct Consumer {
     handle: ConsumerHandle,
     events: mpsc::UnboundedReceiver<Event>,
@@ -369,14 +372,5 @@ impl Stream for Consumer {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.get_mut().poll_recv(cx).map(Result::transpose)
-    }
-}
-
-impl fmt::Debug for Consumer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Consumer")
-            .field("group", self.handle.core.calls.group())
-            .field("assignment", &self.assignment())
-            .finish_non_exhaustive()
     }
 }

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_types::TopicPartition;
+use tidelog_types::{TopicPartition, with_sources};
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
@@ -12,7 +12,7 @@ use super::core::Core;
 use super::cursor::{Cursor, Pause};
 use super::listener::Change;
 use super::{CommitError, ConsumeError};
-use crate::monitor::{EventKind, chain};
+use crate::monitor::EventKind;
 
 /// By default, a closing consumer stops waiting when no record is marked or dropped for this long. The
 /// caller of `close` may hold the remaining ones itself.
@@ -45,7 +45,7 @@ pub(super) async fn reconcile(core: Arc<Core>) -> Result<Step, ConsumeError> {
         if let Err(error) = release(&core, &changes.revoked, None).await? {
             let detail = format_args!(
                 "records of revoked partitions will be redelivered: {}",
-                chain(&error)
+                with_sources(&error)
             );
             core.session.reporter.report(EventKind::CommitFailed, detail);
         }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::with_sources;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::codegen::http::HeaderValue;
 use tracing::warn;
 
 use super::{bearer, unusable};
-use crate::monitor::chain;
 use crate::{BoxError, Error};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -115,7 +115,7 @@ impl TokenCache {
         let fetch = crate::callback::catch_panic(async { (self.fetch)().await });
         let late = |_| format!("no token within {} s", FETCH_TIMEOUT.as_secs());
         let token = timeout(FETCH_TIMEOUT, fetch).await.map_err(late)??;
-        let Token { text, lifetime } = token.map_err(|error| chain(&*error))?;
+        let Token { text, lifetime } = token.map_err(|error| with_sources(&*error))?;
         Ok((bearer(&text)?, lifetime))
     }
 }

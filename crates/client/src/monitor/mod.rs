@@ -27,7 +27,7 @@ use futures_util::{Stream, StreamExt};
 use tokio::sync::broadcast::error::RecvError;
 
 pub use event::{Event, EventKind};
-pub(crate) use reporter::{Reporter, chain};
+pub(crate) use reporter::Reporter;
 pub(crate) use stall::Stall;
 
 /// Observes a client or one of its components. Clones are cheap, and don't keep the component

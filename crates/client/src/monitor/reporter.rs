@@ -223,12 +223,6 @@ impl Reporter {
     }
 }
 
-/// Formats an error with its causes.
-pub(crate) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    Vec::from_iter(causes.map(ToString::to_string)).join(": ")
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::time::advance;

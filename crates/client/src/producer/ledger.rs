@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex};
 
 use tidelog_types::sync::MutexExt;
+use tidelog_types::with_sources;
 
 use super::ProduceError;
 use super::completion::Completion;
-use crate::monitor::{EventKind, Reporter, chain};
+use crate::monitor::{EventKind, Reporter};
 
 /// Makes `flush` report the records that failed before it was called, unless the application has
 /// already taken their errors from their deliveries.
@@ -38,7 +39,8 @@ impl Ledger {
         if self.is_transactional {
             return;
         }
-        let detail = format!("{}: {}", tidelog_types::plural(records, "record"), chain(error));
+        let detail =
+            format!("{}: {}", tidelog_types::plural(records, "record"), with_sources(error));
         self.reporter.report_in(&batch.topic_partition(), EventKind::RecordsFailed, detail);
         batch.add_unseen(records);
         let mut failed = self.failed.locked();

@@ -33,7 +33,6 @@ mod topic;
 mod transaction;
 mod window;
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -64,7 +63,10 @@ use crate::{Error, trace};
 ///
 /// If the last clone is dropped without [`Producer::close`], unacknowledged records are abandoned
 /// with a warning, and their deliveries fail with [`ProduceFailure::Closed`].
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug(
+    "Producer {{ identity: {:?}, config: {:?}, .. }}", self.core().identity, self.core().config
+)]
 pub struct Producer {
     handle: Arc<Handle>,
 }
@@ -262,15 +264,6 @@ impl Producer {
 
     fn core(&self) -> &Arc<Core> {
         &self.handle.core
-    }
-}
-
-impl fmt::Debug for Producer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Producer")
-            .field("identity", &self.core().identity)
-            .field("config", &self.core().config)
-            .finish_non_exhaustive()
     }
 }
 

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_types::with_sources;
+
 use super::Queue;
 use super::run::Run;
-use crate::monitor::{Monitor, chain};
+use crate::monitor::Monitor;
 use crate::runner::Call;
 use crate::{Error, Handler};
 
@@ -108,6 +110,6 @@ impl<H: Handler> Worker<H> {
         let mut call = Call::records(handler);
         call.timeout = handler_timeout;
         let run = Run::new(queue, call, Arc::clone(&monitor.0), concurrency, prefetch);
-        run.until(stop).await.inspect_err(|error| monitor.0.fail(chain(error)))
+        run.until(stop).await.inspect_err(|error| monitor.0.fail(with_sources(error)))
     }
 }

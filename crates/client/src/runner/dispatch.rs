@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use tidelog_types::with_sources;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep_until, timeout};
@@ -12,7 +13,7 @@ use super::RunError;
 use super::lanes::{Grouping, Lanes, Work};
 use super::outbox::Outbox;
 use super::work::Shared;
-use crate::monitor::{EventKind, chain};
+use crate::monitor::EventKind;
 use crate::{
     CommitError, ConsumeError, Consumer, ConsumerRecord, TransactionError, TransactionalProducer,
 };
@@ -54,7 +55,7 @@ impl Dispatcher {
         stop_timeout: Duration,
     ) -> Result<(), RunError> {
         let reporter = Arc::clone(self.shared.consumer.reporter());
-        let fail = |error: &RunError| reporter.fail(chain(error));
+        let fail = |error: &RunError| reporter.fail(with_sources(error));
         let outcome = self.dispatch(stop).await.inspect_err(fail);
         let unreadable = self.shared.consumer.stop_delivery();
         let drained = self.drain(stop_timeout).await;
@@ -116,7 +117,7 @@ impl Dispatcher {
             Ok(Some(records)) => self.lanes.add(records),
             Ok(None) => return Err(RunError::Lost),
             Err(error) if error.is_retriable() => {
-                reporter.report(EventKind::PartitionUnavailable, chain(&error))
+                reporter.report(EventKind::PartitionUnavailable, with_sources(&error))
             }
             // Stop on a fatal error. Also stop if a partition has no committed offset and the start
             // policy forbids choosing one: an operator must decide where to start.
@@ -131,7 +132,7 @@ impl Dispatcher {
             // and stop that one too, until the whole group was down.
             Err(error) => match error.partition() {
                 Some(partition) => {
-                    reporter.report_in(partition, EventKind::PartitionStopped, chain(&error))
+                    reporter.report_in(partition, EventKind::PartitionStopped, with_sources(&error))
                 }
                 None => return Err(error.into()),
             },

@@ -1,7 +1,6 @@
 //! The handler traits and their error type.
 
 use std::error::Error as StdError;
-use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -23,8 +22,9 @@ use crate::{BoxError, ReadRecord, Record};
 /// }
 /// # async fn charge(_: u64) -> Result<(), std::io::Error> { Ok(()) }
 /// ```
-#[derive(derive_more::Debug)]
+#[derive(derive_more::Debug, derive_more::Display)]
 #[debug("{kind:?}({self})")]
+#[display("{}", tidelog_types::with_sources(&**source))]
 pub struct HandlerError {
     kind: HandlerErrorKind,
     source: Box<dyn StdError + Send + Sync>,
@@ -76,18 +76,6 @@ impl HandlerError {
 impl<E: Into<BoxError>> From<E> for HandlerError {
     fn from(error: E) -> Self {
         Self::transient(error)
-    }
-}
-
-impl fmt::Display for HandlerError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.source.fmt(f)?;
-        let mut cause = self.source.source();
-        while let Some(error) = cause {
-            write!(f, ": {error}")?;
-            cause = error.source();
-        }
-        Ok(())
     }
 }
 

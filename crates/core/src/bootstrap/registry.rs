@@ -86,7 +86,7 @@ pub(crate) async fn follow(
         cluster.peers.retain(|address| known.values().any(|one| one == address));
         if machine.cluster().is_some() && forming {
             let written = formation::write(&env, &config, identity.clone().formed()).await;
-            written.map_err(|err| tidelog_raft::with_sources(&err))?;
+            written.map_err(|err| tidelog_types::with_sources(&err))?;
             forming = false;
             info!(cluster = cluster.id, "formed the cluster");
         }

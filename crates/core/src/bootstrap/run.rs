@@ -8,10 +8,9 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_log::OpenError;
 use tidelog_raft::{
-    BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig,
-    ScrubConfig, with_sources,
+    BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig, ScrubConfig,
 };
-use tidelog_types::{NodeId, RaftGroupId};
+use tidelog_types::{NodeId, RaftGroupId, with_sources};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -31,7 +30,7 @@ use crate::endpoint::Endpoint;
 use crate::identity::Identity;
 use crate::operations::raise;
 use crate::replicas::{leaders, reassignment, reconcile, repair};
-use crate::security::{self};
+use crate::security;
 use crate::startup_error::RunError;
 use crate::{audit_writer, groups, queues, transactions};
 

@@ -1,10 +1,9 @@
 //! Scrubbing: rereads and verifies a whole log to find silent corruption.
 
-use std::error::Error as _;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidelog_types::LogIndex;
+use tidelog_types::{LogIndex, with_sources};
 
 use super::{Log, lock};
 use crate::error::Error;
@@ -131,7 +130,7 @@ impl Scrub {
                 Ok(zeroed.map_or(Scrubbed::Clean(read), Scrubbed::Blanked))
             }
             Err(err) if err.is_damage() => {
-                Ok(self.damaged(&scan.segment, DamagedFile::Entries, with_source(&err)))
+                Ok(self.damaged(&scan.segment, DamagedFile::Entries, with_sources(&err)))
             }
             Err(err) => Err(err),
         }
@@ -208,10 +207,6 @@ impl Scrub {
         let is_last = self.log.state().is_last(segment);
         Scrubbed::Damaged(Damage { segment: segment.first_index(), place, is_last, reason })
     }
-}
-
-fn with_source(err: &Error) -> String {
-    err.source().map_or_else(|| err.to_string(), |source| format!("{err}: {source}"))
 }
 
 impl Scan {

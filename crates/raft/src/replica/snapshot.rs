@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tidelog_log::{self as log, CopiedLog, Log, RecordCopy};
 use tidelog_types::batch::SharedBatch;
-use tidelog_types::{LogIndex, NodeId, Offset, canary};
+use tidelog_types::{LogIndex, NodeId, Offset, canary, with_sources};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -24,7 +24,6 @@ use crate::RepairError;
 use crate::config::{SnapshotData, Vote};
 use crate::environment::executor;
 use crate::link::read_records::copy_snapshot;
-use crate::sources::with_sources;
 use crate::store::applier::as_snapshot;
 use crate::store::log_store::LogStore;
 use crate::store::machines::Progress;

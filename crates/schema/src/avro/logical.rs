@@ -3,8 +3,6 @@
 //! As the specification requires, an unknown or invalid logical type is ignored. A value that its
 //! logical type cannot express, such as a date after the year 9999, is shown as the underlying type.
 
-use std::fmt;
-
 use super::Type;
 use crate::json::{Json, Number};
 use crate::limits::{DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX};
@@ -12,19 +10,24 @@ use crate::reader::Reader;
 
 pub(super) const SECONDS_PER_DAY: i64 = 86_400;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub(super) enum Logical {
-    Decimal {
-        precision: u32,
-        scale: u32,
-    },
+    #[display("decimal({precision},{scale})")]
+    Decimal { precision: u32, scale: u32 },
     /// A decimal whose values each have their own scale.
+    #[display("big-decimal")]
     BigDecimal,
+    #[display("uuid")]
     Uuid,
+    #[display("date")]
     Date,
+    #[display("time-{}", _0.name())]
     Time(Unit),
+    #[display("timestamp-{}", _0.name())]
     Timestamp(Unit),
+    #[display("local-timestamp-{}", _0.name())]
     LocalTimestamp(Unit),
+    #[display("duration")]
     Duration,
 }
 
@@ -132,21 +135,6 @@ impl Logical {
                 Some(format!("P{months}M{days}DT{}.{:03}S", millis / 1000, millis % 1000))
             }
             _ => None,
-        }
-    }
-}
-
-impl fmt::Display for Logical {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Decimal { precision, scale } => write!(f, "decimal({precision},{scale})"),
-            Self::BigDecimal => f.write_str("big-decimal"),
-            Self::Uuid => f.write_str("uuid"),
-            Self::Date => f.write_str("date"),
-            Self::Time(unit) => write!(f, "time-{}", unit.name()),
-            Self::Timestamp(unit) => write!(f, "timestamp-{}", unit.name()),
-            Self::LocalTimestamp(unit) => write!(f, "local-timestamp-{}", unit.name()),
-            Self::Duration => f.write_str("duration"),
         }
     }
 }

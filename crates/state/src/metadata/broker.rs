@@ -1,7 +1,5 @@
 //! Brokers as the metadata records them.
 
-use std::fmt;
-
 use tidelog_types::{BrokerId, FeatureLevels, Incarnation, NodeId};
 
 use super::Software;
@@ -22,16 +20,12 @@ pub const ADDRESS_BYTES_MAX: usize = 255;
 pub const RACK_BYTES_MAX: usize = 255;
 
 /// The cluster id, generated once at bootstrap and displayed as a UUID.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::Display,
+)]
 #[debug("{self}")]
+#[display("{}", tidelog_types::TopicId(*_0))]
 pub struct ClusterId(pub u128);
-
-impl fmt::Display for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Reuse the UUID formatting of topic ids.
-        tidelog_types::TopicId(self.0).fmt(f)
-    }
-}
 
 /// The advertised address of one of a broker's listeners.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -204,14 +204,16 @@ impl fmt::Display for ConfigValue {
 }
 
 /// Why a config change was rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum InvalidConfig {
     /// No key has this name.
+    #[display("unknown config {key:?}: the supported configs are {}", CONFIG_KEYS.map(ConfigKey::name).join(", "))]
     UnknownKey {
         /// The name, truncated for display.
         key: String,
     },
     /// The value is not valid for the key.
+    #[display("{key}={value:?} is not allowed: expected {}", key.allowed())]
     Value {
         /// The key.
         key: ConfigKey,
@@ -219,25 +221,11 @@ pub enum InvalidConfig {
         value: String,
     },
     /// The request sets the key more than once.
+    #[display("{key} is specified more than once")]
     Twice {
         /// The key.
         key: ConfigKey,
     },
-}
-
-impl fmt::Display for InvalidConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownKey { key } => {
-                let known = CONFIG_KEYS.map(ConfigKey::name).join(", ");
-                write!(f, "unknown config {key:?}: the supported configs are {known}")
-            }
-            Self::Value { key, value } => {
-                write!(f, "{key}={value:?} is not allowed: expected {}", key.allowed())
-            }
-            Self::Twice { key } => write!(f, "{key} is specified more than once"),
-        }
-    }
 }
 
 impl std::error::Error for InvalidConfig {}

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tidelog_proto::v1;
-use tidelog_types::{ErrorCode, TransactionalId};
+use tidelog_types::{ErrorCode, TransactionalId, with_sources};
 use tokio::sync::OwnedMutexGuard;
 
 use super::{AbortCause, Scope, TransactionClient, TransactionError};
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::consumer::Inputs;
-use crate::monitor::{EventKind, Reporter, chain};
+use crate::monitor::{EventKind, Reporter};
 use crate::producer::completion::Completion;
 use crate::producer::config::Config;
 use crate::producer::window::Identity;
@@ -83,8 +83,8 @@ impl State {
 
     fn report(&self, error: &TransactionError) {
         match error {
-            TransactionError::Stopped { .. } => self.reporter.fail(chain(error)),
-            _ => self.reporter.report(EventKind::TransactionFailed, chain(error)),
+            TransactionError::Stopped { .. } => self.reporter.fail(with_sources(error)),
+            _ => self.reporter.report(EventKind::TransactionFailed, with_sources(error)),
         }
     }
 

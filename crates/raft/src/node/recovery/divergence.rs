@@ -1,12 +1,11 @@
 //! Has replicas repaired whose committed entries the Raft group has given up. See
 //! [`divergence`](crate::replica::divergence).
 
-use tidelog_types::RaftGroupId;
+use tidelog_types::{RaftGroupId, with_sources};
 use tokio::sync::mpsc;
 use tracing::error;
 
 use crate::node::Node;
-use crate::sources::with_sources;
 
 /// The maximum number of replicas that wait to be quarantined. Further reports wait for room.
 pub(in crate::node) const REPORTS_MAX: usize = 64;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{NodeId, Offset};
+use tidelog_types::{NodeId, Offset, with_sources};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
@@ -18,7 +18,6 @@ use crate::link::read_records;
 use crate::node::Shared;
 use crate::replica::Replica;
 use crate::replica::completeness::{Completeness, RestoreFailure};
-use crate::sources::with_sources;
 use crate::store::space_budget::Work;
 
 /// The least time between two rounds of attempts.

@@ -8,14 +8,12 @@ use std::time::Duration;
 
 use tidelog_log::{Damage, DamagedFile, Log, Scrub, Scrubbed};
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{LogIndex, NodeId, RaftGroupId};
+use tidelog_types::{LogIndex, NodeId, RaftGroupId, with_sources};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
-use crate::node::Kind;
-use crate::node::{Node, Shared};
-use crate::sources::with_sources;
+use crate::node::{Kind, Node, Shared};
 use crate::store::suspect::Suspect;
 use crate::throttle::Throttle;
 
