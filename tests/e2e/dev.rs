@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tidelog_broker::Identity;
-use tidelog_kafka::messages::MetadataRequest;
+use tidelog_kafka_wire::messages::MetadataRequest;
 
 use crate::command::{run_with, tidelog};
 use crate::kafka_client::KafkaClient;

@@ -2,8 +2,8 @@
 
 use tidelog::demo::leader_now;
 use tidelog::local::free_ports;
-use tidelog_kafka::messages::FetchRequest;
-use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic};
+use tidelog_kafka_wire::messages::FetchRequest;
+use tidelog_kafka_wire::messages::fetch::{FetchPartition, FetchTopic};
 
 use crate::command::run_with;
 use crate::kafka_client::KafkaClient;

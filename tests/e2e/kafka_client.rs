@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::net::TcpStream;
 
 use bytes::Buf;
-use tidelog_kafka::{Call, decode_response, encode_request};
+use tidelog_kafka_wire::{Call, decode_response, encode_request};
 
 use crate::stage::WAIT_MAX;
 

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::read::GzDecoder;
 use ring::{digest, hmac, pbkdf2};
 use tidelog_client::{Client, Credentials};
-use tidelog_kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use tidelog_kafka_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use crate::command::Ended;
 use crate::kafka_client::KafkaClient;

@@ -3,7 +3,7 @@
 //! A headers exchange matches them against a message's headers. To any other exchange they mean
 //! nothing, but as in RabbitMQ they tell two bindings with the same key apart.
 
-use tidelog_amqp::{Table, Value};
+use tidelog_amqp_wire::{Table, Value};
 use tidelog_core::queues::{Binding, Destination, ExchangeKind, QualifiedName, Queues};
 
 use super::arguments;

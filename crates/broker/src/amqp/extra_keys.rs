@@ -1,6 +1,6 @@
 //! Reads the routing keys that a publisher adds with RabbitMQ's headers `CC` and `BCC`.
 
-use tidelog_amqp::{Properties, Value};
+use tidelog_amqp_wire::{Properties, Value};
 use tidelog_core::limits::{EXTRA_KEY_WORDS_MAX, EXTRA_KEYS_MAX};
 use tidelog_core::queues;
 use tidelog_proto::v1::{Record, RecordHeader};

@@ -1,6 +1,6 @@
 //! The errors that close a channel or a connection.
 
-use tidelog_amqp::{DecodeError, Method, ReplyCode};
+use tidelog_amqp_wire::{DecodeError, Method, ReplyCode};
 use tidelog_core::Error;
 use tidelog_types::ErrorCode;
 

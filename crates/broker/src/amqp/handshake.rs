@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidelog_amqp::{FRAME_BYTES_MIN, Method, Payload, ReplyCode, Table, Value};
+use tidelog_amqp_wire::{FRAME_BYTES_MIN, Method, Payload, ReplyCode, Table, Value};
 use tidelog_auth::Credentials;
 use tidelog_core::{Authenticator, Core, Session, limits};
 

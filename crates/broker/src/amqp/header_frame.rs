@@ -6,7 +6,7 @@
 //! without its largest headers, and is told how many are missing. The record keeps them all.
 
 use bytes::Bytes;
-use tidelog_amqp::{Properties, Table, Value, properties_bytes_max};
+use tidelog_amqp_wire::{Properties, Table, Value, properties_bytes_max};
 
 use super::message::SHORT_STRING_BYTES_MAX;
 

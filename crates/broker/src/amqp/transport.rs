@@ -4,9 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use tidelog_amqp::{
-    FRAME_BYTES_MIN, Frame, Method, PROTOCOL_HEADER, write_content, write_heartbeat,
-};
+use tidelog_amqp_wire::{FRAME_BYTES_MIN, Frame, Method, PROTOCOL_HEADER, write_content, write_heartbeat};
 use tidelog_core::queues::{Action, Held};
 use tidelog_core::{BoxedIo, limits};
 use tidelog_types::sync::MutexExt;

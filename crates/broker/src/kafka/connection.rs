@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Buf;
 use futures_util::future::{BoxFuture, try_join};
 use tidelog_core::{ClientMemory, Core, Reservation, limits};
-use tidelog_kafka::Frame;
+use tidelog_kafka_wire::Frame;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;

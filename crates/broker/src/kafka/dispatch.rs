@@ -1,14 +1,11 @@
 //! Routes each Kafka request to its handler, except those that change the connection's state.
 
 use futures_util::future::{BoxFuture, FutureExt};
-use tidelog_kafka::{Request, encode_response};
+use tidelog_kafka_wire::{Request, encode_response};
 
 use super::connection::Response;
 use super::receive::Closed;
-use super::{
-    Context, admin, fetch, groups, metadata, offsets, produce, share, topic_partitions,
-    transactions,
-};
+use super::{Context, admin, fetch, groups, metadata, offsets, produce, share, topic_partitions, transactions};
 
 /// Returns the future that serves `request`. Nothing happens until it is polled.
 pub(super) fn handle(

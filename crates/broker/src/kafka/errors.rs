@@ -5,7 +5,7 @@
 //! any other code in a fetch response.
 
 use tidelog_core::{Core, Error};
-use tidelog_kafka::code;
+use tidelog_kafka_wire::code;
 use tidelog_types::ErrorCode;
 
 /// Converts an error to a Kafka error code, for the APIs in which clients handle any code.

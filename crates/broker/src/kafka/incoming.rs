@@ -6,11 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, pending, ready};
 use tidelog_core::{Authenticator, Core, Error, Reservation, limits};
-use tidelog_kafka::messages::SaslAuthenticateResponse;
-use tidelog_kafka::{
-    ApiKey, Decoded, Frame, Header, Request, RequestError, client_id, code, decode_request,
-    encode_bare, encode_response,
-};
+use tidelog_kafka_wire::messages::SaslAuthenticateResponse;
+use tidelog_kafka_wire::{ApiKey, Decoded, Frame, Header, Request, RequestError, client_id, code, decode_request, encode_bare, encode_response};
 use tidelog_types::user::QuotaKey;
 use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};

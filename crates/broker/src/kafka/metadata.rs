@@ -6,14 +6,10 @@ use std::time::Duration;
 
 use tidelog_core::auth::Resource;
 use tidelog_core::{BrokerAddress, Error, PartitionLayout, TopicLayout, TopicRef, limits};
-use tidelog_kafka::messages::describe_cluster::DescribeClusterBroker;
-use tidelog_kafka::messages::metadata::{
-    MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-};
-use tidelog_kafka::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
-};
-use tidelog_kafka::{Uuid, code};
+use tidelog_kafka_wire::messages::describe_cluster::DescribeClusterBroker;
+use tidelog_kafka_wire::messages::metadata::{MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic};
+use tidelog_kafka_wire::messages::{DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse};
+use tidelog_kafka_wire::{Uuid, code};
 use tidelog_proto::v1::create_topics_result::Result as Created;
 use tidelog_proto::v1::{CreateTopicsRequest, NewTopic};
 use tidelog_types::{AUDIT_TOPIC, BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, TopicId};

@@ -2,17 +2,10 @@
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_core::{Found, Lookup};
-use tidelog_kafka::code;
-use tidelog_kafka::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
-};
-use tidelog_kafka::messages::offset_for_leader_epoch::{
-    EpochEndOffset, OffsetForLeaderPartition, OffsetForLeaderTopicResult,
-};
-use tidelog_kafka::messages::{
-    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use tidelog_kafka_wire::messages::offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderPartition, OffsetForLeaderTopicResult};
+use tidelog_kafka_wire::messages::{ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{Term, Timestamp};
 

@@ -6,17 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
-use tidelog_core::{
-    Ack, AppendError, Appender, Error, FirstSequence, InTransaction, RecordError, Session, limits,
-};
-use tidelog_kafka::messages::produce::{
-    BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, TopicProduceData,
-    TopicProduceResponse,
-};
-use tidelog_kafka::messages::{
-    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
-};
-use tidelog_kafka::{ApiKey, Records, Uuid, code, encode_response};
+use tidelog_core::{Ack, AppendError, Appender, Error, FirstSequence, InTransaction, RecordError, Session, limits};
+use tidelog_kafka_wire::messages::produce::{BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, TopicProduceData, TopicProduceResponse};
+use tidelog_kafka_wire::messages::{InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse};
+use tidelog_kafka_wire::{ApiKey, Records, Uuid, code, encode_response};
 use tidelog_proto::v1::InitProducerRequest;
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::Info;

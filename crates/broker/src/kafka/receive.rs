@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_core::limits::{self, Backoff};
 use tidelog_core::{ClientMemory, Core, FrameMemory, Limit, Reservation};
-use tidelog_kafka::RequestError;
+use tidelog_kafka_wire::RequestError;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::time::{Instant, timeout, timeout_at};
 

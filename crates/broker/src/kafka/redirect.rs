@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_core::{BrokerAddress, Error, Session};
-use tidelog_kafka::messages::produce::{LeaderIdAndEpoch, NodeEndpoint};
+use tidelog_kafka_wire::messages::produce::{LeaderIdAndEpoch, NodeEndpoint};
 
 /// Collects the ids of the partition leaders that one response redirects the client to.
 #[derive(Debug, Default)]

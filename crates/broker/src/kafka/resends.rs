@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use tidelog_core::FirstSequence;
-use tidelog_kafka::Uuid;
+use tidelog_kafka_wire::Uuid;
 use tidelog_types::batch::Info;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};

@@ -16,8 +16,8 @@
 use bytes::Bytes;
 use tidelog_auth::Credentials;
 use tidelog_core::{Authenticator, Error, ScramExchange, Session};
-use tidelog_kafka::code;
-use tidelog_kafka::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use tidelog_types::ErrorCode;
 use tidelog_types::user::ScramMechanism;
 

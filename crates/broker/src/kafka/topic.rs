@@ -1,7 +1,7 @@
 //! The topic of a produce or fetch request, which newer versions name by id (KIP-516).
 
 use tidelog_core::{Error, PartitionRef, Session};
-use tidelog_kafka::Uuid;
+use tidelog_kafka_wire::Uuid;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, TopicId};
 

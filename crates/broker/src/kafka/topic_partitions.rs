@@ -5,11 +5,9 @@ use std::collections::BTreeSet;
 
 use tidelog_core::auth::Resource;
 use tidelog_core::{Error, PartitionLayout, TopicLayout, TopicRef, limits};
-use tidelog_kafka::messages::describe_topic_partitions::{
-    Cursor, ResponsePartition, ResponseTopic,
-};
-use tidelog_kafka::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
-use tidelog_kafka::{Uuid, code};
+use tidelog_kafka_wire::messages::describe_topic_partitions::{Cursor, ResponsePartition, ResponseTopic};
+use tidelog_kafka_wire::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+use tidelog_kafka_wire::{Uuid, code};
 use tidelog_types::{AUDIT_TOPIC, BrokerId};
 
 use super::metadata::node_id;

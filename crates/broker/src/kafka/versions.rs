@@ -1,9 +1,9 @@
 //! `ApiVersions`: the first request of every client.
 
 use tidelog_core::Core;
-use tidelog_kafka::messages::api_versions::{ApiVersion, FinalizedFeature, SupportedFeature};
-use tidelog_kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use tidelog_kafka::{ApiKey, code};
+use tidelog_kafka_wire::messages::api_versions::{ApiVersion, FinalizedFeature, SupportedFeature};
+use tidelog_kafka_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use tidelog_kafka_wire::{ApiKey, code};
 use tidelog_types::BrokerId;
 
 /// Makes clients that know it use the transaction protocol V2 (KIP-890).

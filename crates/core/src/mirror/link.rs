@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidelog_kafka::Call;
+use tidelog_kafka_wire::Call;
 use tidelog_proto::v1::{ExportToMirrorRequest, ExportToMirrorResponse};
-use tidelog_state::metadata::{
-    Command, Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section,
-};
+use tidelog_state::metadata::{Command, Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicId};
 use tokio::time::Instant;

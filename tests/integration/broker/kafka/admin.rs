@@ -3,17 +3,10 @@
 use bytes::Buf;
 use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, ConfigSpec, Environment};
-use tidelog_kafka::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
-};
-use tidelog_kafka::messages::describe_configs::{
-    DescribeConfigsResource, DescribeConfigsResourceResult,
-};
-use tidelog_kafka::messages::{
-    self, alter_configs, alter_partition_reassignments, create_partitions, delete_records,
-    delete_topics, describe_quorum, elect_leaders, incremental_alter_configs,
-};
-use tidelog_kafka::{Call, Uuid, code, decode_response, encode_request};
+use tidelog_kafka_wire::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
+use tidelog_kafka_wire::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
+use tidelog_kafka_wire::messages::{self, alter_configs, alter_partition_reassignments, create_partitions, delete_records, delete_topics, describe_quorum, elect_leaders, incremental_alter_configs};
+use tidelog_kafka_wire::{Call, Uuid, code, decode_response, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

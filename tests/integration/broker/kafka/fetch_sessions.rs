@@ -1,10 +1,10 @@
 //! Fetch sessions (KIP-227).
 
 use tidelog_broker::limits::FETCH_SESSION_PARTITIONS_MAX;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
-use tidelog_kafka::messages::fetch::{FetchTopic, ForgottenTopic, PartitionData};
-use tidelog_kafka::messages::{DeleteRecordsRequest, DeleteTopicsRequest, FetchRequest};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
+use tidelog_kafka_wire::messages::fetch::{FetchTopic, ForgottenTopic, PartitionData};
+use tidelog_kafka_wire::messages::{DeleteRecordsRequest, DeleteTopicsRequest, FetchRequest};
 
 use super::client::{Client, TOPIC, fetch_request, offsets};
 use super::fetch::filled;

@@ -5,18 +5,14 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 use tidelog_broker::config::{HostPort, Span};
 use tidelog_broker::{Broker, Environment};
-use tidelog_kafka::messages::consumer_group_heartbeat::TopicPartitions;
-use tidelog_kafka::messages::join_group::JoinGroupRequestProtocol;
-use tidelog_kafka::messages::offset_commit::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use tidelog_kafka::messages::offset_delete::{
-    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-};
-use tidelog_kafka::messages::offset_fetch::OffsetFetchRequestTopic;
-use tidelog_kafka::messages::sync_group::SyncGroupRequestAssignment;
-use tidelog_kafka::messages::*;
-use tidelog_kafka::{Call, code, decode_response, encode_request};
+use tidelog_kafka_wire::messages::consumer_group_heartbeat::TopicPartitions;
+use tidelog_kafka_wire::messages::join_group::JoinGroupRequestProtocol;
+use tidelog_kafka_wire::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use tidelog_kafka_wire::messages::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use tidelog_kafka_wire::messages::offset_fetch::OffsetFetchRequestTopic;
+use tidelog_kafka_wire::messages::sync_group::SyncGroupRequestAssignment;
+use tidelog_kafka_wire::messages::*;
+use tidelog_kafka_wire::{Call, code, decode_response, encode_request};
 use tidelog_proto::v1::DescribeGroupRequest;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

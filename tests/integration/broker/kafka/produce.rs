@@ -1,7 +1,7 @@
 //! `Produce` and `InitProducerId`.
 
-use tidelog_kafka::messages::{InitProducerIdRequest, ProduceRequest};
-use tidelog_kafka::{Uuid, code};
+use tidelog_kafka_wire::messages::{InitProducerIdRequest, ProduceRequest};
+use tidelog_kafka_wire::{Uuid, code};
 
 use super::client::{Client, TOPIC, metadata_request, only_partition, produce_request, start};
 use crate::records::batch;

@@ -1,7 +1,7 @@
 //! Frames, versions and the order of responses.
 
-use tidelog_kafka::messages::{ApiVersionsRequest, ProduceRequest};
-use tidelog_kafka::{ApiKey, code};
+use tidelog_kafka_wire::messages::{ApiVersionsRequest, ProduceRequest};
+use tidelog_kafka_wire::{ApiKey, code};
 use tokio::io::AsyncWriteExt;
 
 use super::client::{Client, fetch_request, offsets, only_partition, produce_request, start};
@@ -75,7 +75,7 @@ async fn pipelined_requests_are_applied_and_answered_in_order() {
         let acked = only_partition(client.receive::<ProduceRequest>(12, id).await);
         assert_eq!((acked.error_code, acked.base_offset), (code::NONE, offset));
     }
-    let fetched = client.receive::<tidelog_kafka::messages::FetchRequest>(12, fetch).await;
+    let fetched = client.receive::<tidelog_kafka_wire::messages::FetchRequest>(12, fetch).await;
     assert_eq!(offsets(&fetched.responses[0].partitions[0]).first(), Some(&0));
 }
 
@@ -91,7 +91,7 @@ async fn stopping_ends_a_long_poll_with_a_retriable_error() {
         tokio::task::yield_now().await;
     }
     cluster.stop(1).await;
-    let response = client.receive::<tidelog_kafka::messages::FetchRequest>(12, id).await;
+    let response = client.receive::<tidelog_kafka_wire::messages::FetchRequest>(12, id).await;
     assert_eq!(response.responses[0].partitions[0].error_code, code::NOT_LEADER_OR_FOLLOWER);
     client.expect_close().await;
 }

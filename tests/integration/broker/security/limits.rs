@@ -1,7 +1,7 @@
 //! Quotas, and the limits that keep one client from crowding out the others.
 
 use tidelog_broker::config::AuthorizationMode;
-use tidelog_kafka::code;
+use tidelog_kafka_wire::code;
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::*;
 use tidelog_types::acl::AclOperation::{Create, Write};
@@ -62,6 +62,6 @@ async fn a_kafka_produce_request_is_served_whole_and_the_next_one_waits_for_the_
 
     let throttled = client.send(12, &request).await;
     set_default_quota(&cluster, "producer_byte_rate", 1 << 30).await;
-    let response = client.receive::<tidelog_kafka::messages::ProduceRequest>(12, throttled).await;
+    let response = client.receive::<tidelog_kafka_wire::messages::ProduceRequest>(12, throttled).await;
     assert_eq!(response.responses[0].partition_responses[0].base_offset, 3);
 }

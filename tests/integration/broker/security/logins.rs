@@ -1,8 +1,8 @@
 //! Logins that must fail, and the limits on connections before and after logging in.
 
 use tidelog_broker::config::AuthorizationMode;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::{MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::{MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 use tidelog_proto::v1::{Quota, SetQuotasRequest, WhoAmIRequest};
 use tidelog_types::ErrorCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

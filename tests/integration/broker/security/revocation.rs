@@ -3,7 +3,7 @@
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use futures_util::stream::{self, StreamExt};
 use tidelog_broker::config::AuthorizationMode;
-use tidelog_kafka::{code, messages as kafka};
+use tidelog_kafka_wire::{code, messages as kafka};
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::*;
@@ -116,7 +116,7 @@ async fn deleting_an_acl_fails_the_idle_partitions_of_a_fetch_session() {
     let request = with!(DeleteAclsRequest { filters: [with!(Acl { name: TOPIC })] });
     cluster.security(1, ADMIN).await.delete_acls(request).await.unwrap();
     let denied = consumer.next(waiting()).await.remove(0);
-    assert_eq!(denied.error_code, tidelog_kafka::code::TOPIC_AUTHORIZATION_FAILED);
+    assert_eq!(denied.error_code, tidelog_kafka_wire::code::TOPIC_AUTHORIZATION_FAILED);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,11 +8,9 @@ use std::slice;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use tidelog_kafka::messages::metadata::{MetadataRequestTopic, MetadataResponsePartition};
-use tidelog_kafka::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse,
-};
-use tidelog_kafka::{ApiKey, Call, Uuid, code};
+use tidelog_kafka_wire::messages::metadata::{MetadataRequestTopic, MetadataResponsePartition};
+use tidelog_kafka_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse};
+use tidelog_kafka_wire::{ApiKey, Call, Uuid, code};
 use tokio::time::{sleep, timeout};
 
 use super::PORT;

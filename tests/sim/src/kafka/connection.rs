@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 use tidelog_client::{BoxedIo, Connector};
-use tidelog_kafka::{Call, Message, decode_response, encode_request};
+use tidelog_kafka_wire::{Call, Message, decode_response, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::network::HostNetwork;

@@ -1,8 +1,8 @@
 //! A member that uses the consumer group protocol of KIP-848, where the coordinator assigns.
 
-use tidelog_kafka::messages::ConsumerGroupHeartbeatRequest;
-use tidelog_kafka::messages::consumer_group_heartbeat::TopicPartitions;
-use tidelog_kafka::{ApiKey, Uuid, code};
+use tidelog_kafka_wire::messages::ConsumerGroupHeartbeatRequest;
+use tidelog_kafka_wire::messages::consumer_group_heartbeat::TopicPartitions;
+use tidelog_kafka_wire::{ApiKey, Uuid, code};
 
 use super::client::{Client, REQUEST_TIMEOUT};
 use super::coordinator::Coordinator;

@@ -1,7 +1,7 @@
 //! The client's side of a fetch session with one broker (KIP-227).
 
-use tidelog_kafka::messages::fetch::{FetchPartition, ForgottenTopic};
-use tidelog_kafka::messages::{FetchRequest, FetchResponse};
+use tidelog_kafka_wire::messages::fetch::{FetchPartition, ForgottenTopic};
+use tidelog_kafka_wire::messages::{FetchRequest, FetchResponse};
 
 /// The default value asks the broker for a new session.
 #[derive(Debug, Default)]

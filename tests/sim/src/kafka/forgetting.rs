@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::{join, try_join_all};
 use tidelog_client::admin::NewTopic;
 use tidelog_client::{Position, Until};
-use tidelog_kafka::{ApiKey, Uuid, code};
+use tidelog_kafka_wire::{ApiKey, Uuid, code};
 use tidelog_state::partition::{PRODUCER_KEPT_MS_MIN, PRODUCERS_MAX};
 use tidelog_types::{ProducerEpoch, ProducerId, TopicId};
 use tokio::time::sleep;

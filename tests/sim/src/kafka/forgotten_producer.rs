@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tidelog_kafka::messages::produce::{PartitionProduceData, TopicProduceData};
-use tidelog_kafka::messages::{ProduceRequest, ProduceResponse};
-use tidelog_kafka::{ApiKey, Records, Uuid, code};
+use tidelog_kafka_wire::messages::produce::{PartitionProduceData, TopicProduceData};
+use tidelog_kafka_wire::messages::{ProduceRequest, ProduceResponse};
+use tidelog_kafka_wire::{ApiKey, Records, Uuid, code};
 use tidelog_types::{ProducerEpoch, ProducerId};
 
 use super::client::{Client, Leader};

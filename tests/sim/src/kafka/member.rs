@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tidelog_client::{Offset, PartitionId};
-use tidelog_kafka::ApiKey;
+use tidelog_kafka_wire::ApiKey;
 use tokio::time::{sleep, timeout};
 
 use super::Protocol;

@@ -8,11 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tidelog_client::{Clock, Offset, PartitionId};
-use tidelog_kafka::messages::produce::{
-    PartitionProduceData, PartitionProduceResponse, TopicProduceData,
-};
-use tidelog_kafka::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse};
-use tidelog_kafka::{ApiKey, Records, code};
+use tidelog_kafka_wire::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
+use tidelog_kafka_wire::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse};
+use tidelog_kafka_wire::{ApiKey, Records, code};
 use tidelog_types::batch::{Builder, Codec, NewRecord};
 use tidelog_types::{ProducerEpoch, ProducerId};
 use tokio::time::sleep;

@@ -12,15 +12,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tidelog_amqp::{Method, Payload, ReplyCode};
+use tidelog_amqp_wire::{Method, Payload, ReplyCode};
 use tidelog_core::queues::{Access, Action, ConsumerEvent, QualifiedName, QueueHandle, Queues};
 use tidelog_core::{Budget, Core};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::consume::Consuming;
-pub(super) use self::consume::{ACK_TIMEOUT, channel_of_consumer};
-pub(super) use self::publish::Published;
 use self::publish::Publishing;
 use self::routed::Address;
 use self::transaction::Transaction;
@@ -28,6 +26,8 @@ use super::fault::Fault;
 use super::handshake::Opened;
 use super::transaction_memory::{TransactionBudgets, TransactionMemory};
 use super::transport::Outbox;
+pub(super) use self::consume::{ACK_TIMEOUT, channel_of_consumer};
+pub(super) use self::publish::Published;
 
 /// The pseudo-queue of RabbitMQ's direct reply-to.
 const REPLY_TO: &str = "amq.rabbitmq.reply-to";

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::FutureExt;
-use tidelog_amqp::{Method, Payload, ReplyCode};
+use tidelog_amqp_wire::{Method, Payload, ReplyCode};
 use tidelog_core::limits::{self, Backoff};
 use tidelog_core::{Error, Limit, Reservation};
 use tidelog_types::ErrorCode;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use prost::Message;
-use tidelog_amqp::{Method, Properties, ReplyCode};
+use tidelog_amqp_wire::{Method, Properties, ReplyCode};
 use tidelog_core::Error;
 use tidelog_core::auth::Principal;
 use tidelog_core::config::AuthorizationMode;

@@ -1,6 +1,6 @@
 //! Declares, binds and deletes queues and exchanges.
 
-use tidelog_amqp::{Method, ReplyCode, Table};
+use tidelog_amqp_wire::{Method, ReplyCode, Table};
 use tidelog_core::queues::{Access, Destination, Exchange, NewQueue, QualifiedName, QueueHandle};
 
 use super::{Channel, Context, REPLY_TO};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, join_all};
-use tidelog_amqp::Method;
+use tidelog_amqp_wire::Method;
 use tidelog_core::queues::{Action, Held, SettleOutcome};
 use tidelog_core::{Error, Reservation};
 use tidelog_types::ErrorCode;

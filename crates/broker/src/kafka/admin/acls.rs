@@ -3,16 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_core::config::AuthorizationMode;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::create_acls::{AclCreation, AclCreationResult};
-use tidelog_kafka::messages::delete_acls::{
-    DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl,
-};
-use tidelog_kafka::messages::describe_acls::{AclDescription, DescribeAclsResource};
-use tidelog_kafka::messages::{
-    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
-    DescribeAclsRequest, DescribeAclsResponse,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::create_acls::{AclCreation, AclCreationResult};
+use tidelog_kafka_wire::messages::delete_acls::{DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl};
+use tidelog_kafka_wire::messages::describe_acls::{AclDescription, DescribeAclsResource};
+use tidelog_kafka_wire::messages::{CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResponse};
 use tidelog_proto::v1;
 use tidelog_types::acl::{Acl, AclFilter};
 

@@ -6,10 +6,8 @@
 use futures_util::stream::{self, StreamExt};
 use tidelog_core::admin::{Admin, AdminView};
 use tidelog_core::auth::Operation;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::elect_leaders::{
-    ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
 
 use super::failure::{Failure, fields};
 use super::{all_partitions, merge};

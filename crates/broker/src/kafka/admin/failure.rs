@@ -1,7 +1,7 @@
 //! The error for one topic, partition or other resource in a Kafka admin request.
 
 use tidelog_core::Error;
-use tidelog_kafka::code;
+use tidelog_kafka_wire::code;
 
 use crate::kafka::errors;
 

@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_core::Error;
-use tidelog_kafka::messages::describe_log_dirs::{
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic,
-};
+use tidelog_kafka_wire::messages::describe_log_dirs::{DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic};
 
 use super::{Partitions, TIMEOUT_MS_DEFAULT, merge};
 use crate::kafka::{Context, errors};

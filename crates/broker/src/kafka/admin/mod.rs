@@ -22,15 +22,12 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_core::admin::{AdminView, REPLICATION_FACTOR_MAX};
-use tidelog_kafka::code;
+use tidelog_kafka_wire::code;
 use tidelog_types::BrokerId;
 
 pub(super) use self::acls::{create_acls, delete_acls, describe_acls};
-pub(super) use self::configs::{
-    alter_configs, describe_configs, incremental_alter_configs, list_config_resources,
-};
+pub(super) use self::configs::{alter_configs, describe_configs, incremental_alter_configs, list_config_resources};
 pub(super) use self::elections::elect_leaders;
-use self::failure::Failure;
 pub(super) use self::log_dirs::describe_log_dirs;
 pub(super) use self::quorum::describe_quorum;
 pub(super) use self::quotas::{alter_client_quotas, describe_client_quotas};
@@ -38,6 +35,7 @@ pub(super) use self::reassignments::{alter_partition_reassignments, list_partiti
 pub(super) use self::records::delete_records;
 pub(super) use self::topics::{create_partitions, create_topics, delete_topics};
 pub(super) use self::users::{alter_user_scram_credentials, describe_user_scram_credentials};
+use self::failure::Failure;
 
 /// The timeout for admin requests that don't specify one. It is below the 30 s that Kafka clients
 /// wait by default, so the broker responds before the client gives up.

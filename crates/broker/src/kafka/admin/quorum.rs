@@ -2,11 +2,8 @@
 //! metadata partition.
 
 use tidelog_core::admin::QuorumInfo;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResult,
-    ReplicaState, TopicDataResult,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResult, ReplicaState, TopicDataResult};
 use tidelog_proto::v1::ReplicaRaft;
 
 use super::TIMEOUT_MS_DEFAULT;

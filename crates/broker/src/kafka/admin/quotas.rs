@@ -4,15 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_kafka::Float;
-use tidelog_kafka::messages::alter_client_quotas::{self as alter, EntryResult, OpData};
-use tidelog_kafka::messages::describe_client_quotas::{
-    ComponentData, EntityData, EntryData, ValueData,
-};
-use tidelog_kafka::messages::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
-    DescribeClientQuotasResponse,
-};
+use tidelog_kafka_wire::Float;
+use tidelog_kafka_wire::messages::alter_client_quotas::{self as alter, EntryResult, OpData};
+use tidelog_kafka_wire::messages::describe_client_quotas::{ComponentData, EntityData, EntryData, ValueData};
+use tidelog_kafka_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use tidelog_proto::v1::{ListQuotasRequest, Quota, SetQuotasRequest};
 
 use super::TIMEOUT_MS_DEFAULT;

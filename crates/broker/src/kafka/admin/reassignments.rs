@@ -10,15 +10,9 @@ use tidelog_core::Session;
 use tidelog_core::admin::{Admin, AdminView, PartitionInfo};
 use tidelog_core::auth::Operation;
 use tidelog_core::limits::ADMIN_PARTITIONS_MAX;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    ReassignablePartitionResponse, ReassignableTopicResponse,
-};
-use tidelog_kafka::messages::list_partition_reassignments::{
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
-    OngoingPartitionReassignment, OngoingTopicReassignment,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::alter_partition_reassignments::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse};
+use tidelog_kafka_wire::messages::list_partition_reassignments::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, OngoingPartitionReassignment, OngoingTopicReassignment};
 use tidelog_proto::v1::{MovePartitionsItem, MovePartitionsRequest};
 use tidelog_types::BrokerId;
 

@@ -5,11 +5,8 @@ use std::collections::BTreeMap;
 use tidelog_core::admin::{Admin, AdminView};
 use tidelog_core::limits::ADMIN_PARTITIONS_MAX;
 use tidelog_core::{Error, Session};
-use tidelog_kafka::code;
-use tidelog_kafka::messages::delete_records::{
-    DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
-    DeleteRecordsTopicResult,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::delete_records::{DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult};
 use tidelog_proto::v1::trim_partitions_result::Result as Trimmed;
 use tidelog_proto::v1::{TrimPartitionsItem, TrimPartitionsRequest};
 

@@ -4,17 +4,10 @@ use std::collections::BTreeMap;
 
 use tidelog_core::admin::{Admin, ConfigSpec, Placement, Target, TopicInfo, in_rounds};
 use tidelog_core::auth::{Operation, Resource};
-use tidelog_kafka::messages::create_partitions::{
-    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
-    CreatePartitionsTopicResult,
-};
-use tidelog_kafka::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfigs, CreateTopicsRequest, TaggedResponse, TaggedResult,
-};
-use tidelog_kafka::messages::delete_topics::{
-    DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
-};
-use tidelog_kafka::{Uuid, code};
+use tidelog_kafka_wire::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult};
+use tidelog_kafka_wire::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreateTopicsRequest, TaggedResponse, TaggedResult};
+use tidelog_kafka_wire::messages::delete_topics::{DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse};
+use tidelog_kafka_wire::{Uuid, code};
 use tidelog_types::TopicId;
 use tracing::debug;
 

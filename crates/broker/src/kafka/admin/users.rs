@@ -4,17 +4,10 @@ use std::collections::BTreeMap;
 
 use tidelog_auth::scram;
 use tidelog_core::PasswordChange;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::alter_user_scram_credentials::{
-    AlterUserScramCredentialsResult, ScramCredentialUpsertion,
-};
-use tidelog_kafka::messages::describe_user_scram_credentials::{
-    CredentialInfo, DescribeUserScramCredentialsResult,
-};
-use tidelog_kafka::messages::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::alter_user_scram_credentials::{AlterUserScramCredentialsResult, ScramCredentialUpsertion};
+use tidelog_kafka_wire::messages::describe_user_scram_credentials::{CredentialInfo, DescribeUserScramCredentialsResult};
+use tidelog_kafka_wire::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use tidelog_proto::v1::{ListUsersRequest, ScramCredential};
 use tidelog_types::user::ScramMechanism;
 

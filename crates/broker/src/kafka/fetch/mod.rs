@@ -9,12 +9,12 @@ mod session;
 mod slot;
 
 use tidelog_core::Reservation;
-use tidelog_kafka::messages::{FetchRequest, FetchResponse};
+use tidelog_kafka_wire::messages::{FetchRequest, FetchResponse};
 
 use self::poll::Poll;
-pub(super) use self::session::FetchSessionSlot;
 use self::session::{Fetch, FetchSession};
 use super::Context;
+pub(super) use self::session::FetchSessionSlot;
 
 /// Handles a `Fetch` request. Also returns the memory reserved for the fetched batches, which the
 /// caller must hold until the response has been sent.

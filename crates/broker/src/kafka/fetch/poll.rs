@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::{FutureExt, select_all};
 use tidelog_core::{Reader, Reservation, limits};
-use tidelog_kafka::messages::FetchRequest;
-use tidelog_kafka::messages::fetch::FetchPartition;
+use tidelog_kafka_wire::messages::FetchRequest;
+use tidelog_kafka_wire::messages::fetch::FetchPartition;
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::transaction::Isolation;
 use tokio::time::{Instant, sleep_until};

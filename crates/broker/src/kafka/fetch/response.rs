@@ -1,8 +1,8 @@
 //! Builds the response to a fetch request.
 
-use tidelog_kafka::messages::FetchResponse;
-use tidelog_kafka::messages::fetch::{AbortedTransaction, FetchableTopicResponse, PartitionData};
-use tidelog_kafka::{Records, code};
+use tidelog_kafka_wire::messages::FetchResponse;
+use tidelog_kafka_wire::messages::fetch::{AbortedTransaction, FetchableTopicResponse, PartitionData};
+use tidelog_kafka_wire::{Records, code};
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::user::QuotaKey;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tidelog_core::config::AuthorizationMode;
 use tidelog_core::{Error, Reader};
-use tidelog_kafka::Uuid;
-use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic};
+use tidelog_kafka_wire::Uuid;
+use tidelog_kafka_wire::messages::fetch::{FetchPartition, FetchTopic};
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::transaction::{AbortedSet, Isolation};
 use tidelog_types::{BrokerId, ErrorCode, Offset};

@@ -3,17 +3,11 @@
 use std::collections::BTreeSet;
 
 use tidelog_core::auth::Operation;
-use tidelog_core::kafka_groups::{
-    GroupDescription, GroupKind, GroupState, MemberDescription, TopicPartitions,
-};
-use tidelog_kafka::messages::delete_groups::DeletableGroupResult;
-use tidelog_kafka::messages::list_groups::ListedGroup;
-use tidelog_kafka::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest,
-    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest,
-    ListGroupsResponse, consumer_group_describe as consumer, describe_groups as classic,
-};
-use tidelog_kafka::{Uuid, code};
+use tidelog_core::kafka_groups::{GroupDescription, GroupKind, GroupState, MemberDescription, TopicPartitions};
+use tidelog_kafka_wire::messages::delete_groups::DeletableGroupResult;
+use tidelog_kafka_wire::messages::list_groups::ListedGroup;
+use tidelog_kafka_wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest, ListGroupsResponse, consumer_group_describe as consumer, describe_groups as classic};
+use tidelog_kafka_wire::{Uuid, code};
 
 use super::{distinct_ids, error_code, result_code, stored_id};
 use crate::kafka::Context;

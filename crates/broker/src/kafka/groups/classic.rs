@@ -3,13 +3,10 @@
 use std::time::Duration;
 
 use tidelog_core::kafka_groups::{ClassicJoin, ClassicSync, Generation, JoinOutcome};
-use tidelog_kafka::code;
-use tidelog_kafka::messages::join_group::JoinGroupResponseMember;
-use tidelog_kafka::messages::leave_group::{MemberIdentity, MemberResponse};
-use tidelog_kafka::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::join_group::JoinGroupResponseMember;
+use tidelog_kafka_wire::messages::leave_group::{MemberIdentity, MemberResponse};
+use tidelog_kafka_wire::messages::{HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse};
 use tracing::debug;
 
 use super::{client, error_code, member, result_code};

@@ -4,11 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tidelog_core::kafka_groups::ConsumerHeartbeat;
-use tidelog_kafka::Uuid;
-use tidelog_kafka::messages::consumer_group_heartbeat::{
-    Assignment, TopicPartitions, TopicPartitionsResult,
-};
-use tidelog_kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use tidelog_kafka_wire::Uuid;
+use tidelog_kafka_wire::messages::consumer_group_heartbeat::{Assignment, TopicPartitions, TopicPartitionsResult};
+use tidelog_kafka_wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use tidelog_types::{PartitionId, TopicId};
 
 use super::{client, error_code, member};

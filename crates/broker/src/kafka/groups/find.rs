@@ -1,9 +1,9 @@
 //! `FindCoordinator`.
 
 use tidelog_core::kafka_groups::CoordinatorKind;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::find_coordinator::Coordinator;
-use tidelog_kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::find_coordinator::Coordinator;
+use tidelog_kafka_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 
 use super::{distinct_ids, error_code, stored_id};
 use crate::kafka::Context;

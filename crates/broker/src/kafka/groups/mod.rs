@@ -11,17 +11,14 @@ use std::collections::BTreeSet;
 
 use tidelog_core::Error;
 use tidelog_core::kafka_groups::{Client, MemberRef};
-use tidelog_kafka::code;
+use tidelog_kafka_wire::code;
 use tidelog_types::{ErrorCode, Kind};
 
-pub(in crate::kafka) use admin::{
-    consumer_group_describe, delete_groups, describe_groups, list_groups,
-};
+pub(in crate::kafka) use admin::{consumer_group_describe, delete_groups, describe_groups, list_groups};
 pub(in crate::kafka) use classic::{heartbeat, join_group, leave_group, sync_group};
 pub(in crate::kafka) use consumer::consumer_group_heartbeat;
 pub(in crate::kafka) use find::find_coordinator;
 pub(in crate::kafka) use offsets::{commit_results, offset_commit, offset_delete, offset_fetch};
-
 use super::Context;
 
 /// The id under which the offsets of the empty group id are stored. It is the default of Java

@@ -3,21 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_core::kafka_groups::{ByTopic, KafkaOffset};
-use tidelog_kafka::code;
-use tidelog_kafka::messages::offset_commit::{
-    OffsetCommitRequestPartition, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
-};
-use tidelog_kafka::messages::offset_delete::{
-    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
-};
-use tidelog_kafka::messages::offset_fetch::{
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
-};
-use tidelog_kafka::messages::{
-    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
-    OffsetFetchRequest, OffsetFetchResponse,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+use tidelog_kafka_wire::messages::offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
+use tidelog_kafka_wire::messages::offset_fetch::{OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics};
+use tidelog_kafka_wire::messages::{OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse};
 use tidelog_types::ErrorCode;
 
 use super::{error_code, member, stored_id, wire_code};

@@ -8,16 +8,10 @@ use tidelog_core::auth::Operation;
 use tidelog_core::queues::share_groups::ShareGroup;
 use tidelog_core::queues::{Action, QueueHandle, ReceiveOptions};
 use tidelog_core::{Error, limits};
-use tidelog_kafka::messages::share_acknowledge::{
-    self, AcknowledgeTopic, ShareAcknowledgeTopicResponse,
-};
-use tidelog_kafka::messages::share_fetch::{
-    AcquiredRecords, PartitionData, ShareFetchableTopicResponse,
-};
-use tidelog_kafka::messages::{
-    ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
-};
-use tidelog_kafka::{Records, Uuid, code};
+use tidelog_kafka_wire::messages::share_acknowledge::{self, AcknowledgeTopic, ShareAcknowledgeTopicResponse};
+use tidelog_kafka_wire::messages::share_fetch::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
+use tidelog_kafka_wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse};
+use tidelog_kafka_wire::{Records, Uuid, code};
 use tidelog_proto::v1::QueueDelivery;
 use tidelog_types::batch::{Builder, Codec, NewRecord, SharedBatch};
 use tidelog_types::queue::RECORDS_PER_CALL_MAX;

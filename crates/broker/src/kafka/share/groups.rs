@@ -3,12 +3,8 @@
 use tidelog_core::Error;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::queues::share_groups::{HEARTBEAT_INTERVAL, Member};
-use tidelog_kafka::messages::{
-    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
-    ShareGroupHeartbeatResponse, consumer_group_describe, share_group_describe as describe,
-    share_group_heartbeat as heartbeat,
-};
-use tidelog_kafka::{Uuid, code};
+use tidelog_kafka_wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, consumer_group_describe, share_group_describe as describe, share_group_heartbeat as heartbeat};
+use tidelog_kafka_wire::{Uuid, code};
 use tidelog_types::ErrorCode;
 
 use crate::kafka::Context;

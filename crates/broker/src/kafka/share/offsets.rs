@@ -6,11 +6,8 @@ use tidelog_core::Error;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::queues::QueueHandle;
 use tidelog_core::queues::share_groups::ShareGroup;
-use tidelog_kafka::messages::{
-    alter_share_group_offsets as alter, delete_share_group_offsets as delete,
-    describe_share_group_offsets as describe,
-};
-use tidelog_kafka::{Uuid, code};
+use tidelog_kafka_wire::messages::{alter_share_group_offsets as alter, delete_share_group_offsets as delete, describe_share_group_offsets as describe};
+use tidelog_kafka_wire::{Uuid, code};
 use tidelog_proto::v1::QueuePartition;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_types::ErrorCode;

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_core::queues::{Action, QueueHandle, SettleOutcome};
-use tidelog_kafka::code;
-use tidelog_kafka::messages::share_acknowledge::AcknowledgementBatch;
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::share_acknowledge::AcknowledgementBatch;
 use tidelog_proto::v1::Receipt;
 use tidelog_types::TopicId;
 use tidelog_types::sync::MutexExt;

@@ -2,16 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_kafka::code;
-use tidelog_kafka::messages::describe_producers::{
-    PartitionResponse, ProducerState, TopicResponse,
-};
-use tidelog_kafka::messages::describe_transactions::{self, TopicData};
-use tidelog_kafka::messages::list_transactions::ListedTransaction;
-use tidelog_kafka::messages::{
-    DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
-    DescribeTransactionsResponse, ListTransactionsRequest, ListTransactionsResponse,
-};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::describe_producers::{PartitionResponse, ProducerState, TopicResponse};
+use tidelog_kafka_wire::messages::describe_transactions::{self, TopicData};
+use tidelog_kafka_wire::messages::list_transactions::ListedTransaction;
+use tidelog_kafka_wire::messages::{DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest, ListTransactionsResponse};
 use tidelog_proto::v1::{DescribeTransactionResponse, TransactionListing, TransactionState};
 
 use crate::kafka::topic::partition;

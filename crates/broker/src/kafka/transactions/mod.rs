@@ -8,15 +8,12 @@ mod admin;
 mod producer;
 
 use tidelog_core::{Enlistment, Error};
-use tidelog_kafka::{ApiKey, code};
+use tidelog_kafka_wire::{ApiKey, code};
 use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 pub(in crate::kafka) use admin::{describe_producers, describe_transactions, list_transactions};
-pub(in crate::kafka) use producer::{
-    add_offsets_to_txn, add_partitions_to_txn, end_txn, init_transactions, txn_offset_commit,
-};
-
+pub(in crate::kafka) use producer::{add_offsets_to_txn, add_partitions_to_txn, end_txn, init_transactions, txn_offset_commit};
 use super::groups;
 
 /// The protocol that a version of a request belongs to.

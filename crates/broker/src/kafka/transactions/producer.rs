@@ -5,16 +5,10 @@ use std::time::Duration;
 
 use tidelog_core::kafka_groups::{ByTopic, KafkaOffset};
 use tidelog_core::{Enlistment, TransactionRef};
-use tidelog_kafka::messages::add_partitions_to_txn::{
-    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
-};
-use tidelog_kafka::messages::txn_offset_commit::TxnOffsetCommitRequestPartition;
-use tidelog_kafka::messages::{
-    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
-    AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
-    InitProducerIdResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-};
-use tidelog_kafka::{ApiKey, code};
+use tidelog_kafka_wire::messages::add_partitions_to_txn::{AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult};
+use tidelog_kafka_wire::messages::txn_offset_commit::TxnOffsetCommitRequestPartition;
+use tidelog_kafka_wire::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use tidelog_kafka_wire::{ApiKey, code};
 use tidelog_types::transaction::TransactionResult;
 
 use super::{enlistment, error_code, identity};

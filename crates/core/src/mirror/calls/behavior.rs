@@ -4,15 +4,13 @@
 use std::collections::BTreeMap;
 
 use futures_util::stream::{self, StreamExt};
-use tidelog_kafka::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
+use tidelog_kafka_wire::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
 use tidelog_types::Offset;
 use tidelog_types::batch::{BATCH_BYTES_MAX, BatchError, BatchKind, Info};
 
 use crate::Error;
 use crate::mirror::link::Link;
-use crate::mirror::source::{
-    Bound, Fetched, Layout, Located, Wanted, fetch, list_offsets, one_line,
-};
+use crate::mirror::source::{Bound, Fetched, Layout, Located, Wanted, fetch, list_offsets, one_line};
 use crate::mirror::sync::configs::{Resource, describe};
 
 /// The most topics whose batches are read. Each takes up to three requests.

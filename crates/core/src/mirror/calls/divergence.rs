@@ -5,11 +5,8 @@
 //! cluster has given to its own producers. Records inside the failover gap then exist only here.
 
 use futures_util::FutureExt;
-use tidelog_kafka::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
-use tidelog_proto::v1::{
-    MirrorPartition, MirrorTopic, OffsetRange, RejoinedTopic, VerifyMirrorRequest,
-    VerifyMirrorResponse,
-};
+use tidelog_kafka_wire::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
+use tidelog_proto::v1::{MirrorPartition, MirrorTopic, OffsetRange, RejoinedTopic, VerifyMirrorRequest, VerifyMirrorResponse};
 use tidelog_state::metadata::Machine;
 use tidelog_types::TopicId;
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_kafka::messages::fetch::PartitionData;
+use tidelog_kafka_wire::messages::fetch::PartitionData;
 use tidelog_raft::Partition;
 use tidelog_state::metadata::Section;
 use tidelog_state::partition::{ModeCommand, SourceCheckpoint};

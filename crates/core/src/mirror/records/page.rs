@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use tidelog_kafka::messages::fetch::{AbortedTransaction, PartitionData};
+use tidelog_kafka_wire::messages::fetch::{AbortedTransaction, PartitionData};
 use tidelog_types::Offset;
-use tidelog_types::batch::{
-    self, BATCH_BYTES_MAX, Batch, BatchError, BatchView, Origin, SharedBatch,
-};
+use tidelog_types::batch::{self, BATCH_BYTES_MAX, Batch, BatchError, BatchView, Origin, SharedBatch};
 
 use super::{Digest, digests};
 use crate::limits::DECOMPRESSED_BYTES_MAX;
@@ -168,7 +166,7 @@ impl Aborted {
 
 #[cfg(test)]
 mod tests {
-    use tidelog_kafka::Records;
+    use tidelog_kafka_wire::Records;
     use tidelog_types::batch::{Builder, Codec, NewRecord};
     use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionResult};
     use tidelog_types::{ProducerEpoch, ProducerId, Timestamp};

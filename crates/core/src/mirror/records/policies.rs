@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_kafka::code;
+use tidelog_kafka_wire::code;
 use tidelog_state::metadata::{ConfigScope, Machine};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, PartitionId, RaftGroupId};

@@ -7,8 +7,8 @@ use std::{fmt, io};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::FutureExt;
-use tidelog_kafka::messages::{ApiVersionsRequest, MetadataRequest};
-use tidelog_kafka::{ApiKey, Call, DecodeError, Frame, decode_response_within, encode_request};
+use tidelog_kafka_wire::messages::{ApiVersionsRequest, MetadataRequest};
+use tidelog_kafka_wire::{ApiKey, Call, DecodeError, Frame, decode_response_within, encode_request};
 use tidelog_raft::{BoxedIo, Connector};
 use tidelog_types::ErrorCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

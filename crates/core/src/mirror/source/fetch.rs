@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
-use tidelog_kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use tidelog_kafka::messages::{FetchRequest, ListOffsetsRequest};
-use tidelog_kafka::{ApiKey, code};
+use tidelog_kafka_wire::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
+use tidelog_kafka_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use tidelog_kafka_wire::messages::{FetchRequest, ListOffsetsRequest};
+use tidelog_kafka_wire::{ApiKey, code};
 use tidelog_state::partition::MIRROR_OFFSET_MAX;
 use tidelog_types::Offset;
 use tokio::sync::OwnedSemaphorePermit;

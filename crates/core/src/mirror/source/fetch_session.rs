@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic, PartitionData};
-use tidelog_kafka::messages::{FetchRequest, FetchResponse};
-use tidelog_kafka::{Uuid, code};
+use tidelog_kafka_wire::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic, PartitionData};
+use tidelog_kafka_wire::messages::{FetchRequest, FetchResponse};
+use tidelog_kafka_wire::{Uuid, code};
 
 /// A partition as a request names it: by its topic's name, its topic's id and its number.
 type Key = (String, u128, i32);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_kafka::Uuid;
-use tidelog_kafka::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
-use tidelog_kafka::messages::{MetadataRequest, MetadataResponse};
+use tidelog_kafka_wire::Uuid;
+use tidelog_kafka_wire::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
+use tidelog_kafka_wire::messages::{MetadataRequest, MetadataResponse};
 use tidelog_types::sync::MutexExt;
 
 use super::{Source, check, failed, one_line};
@@ -129,7 +129,7 @@ impl Layout {
     /// Why the source no longer has the topic with this name and id, if so.
     pub(in crate::mirror) fn why_gone(&self, name: &str, id: u128) -> Option<&'static str> {
         let topic = self.topics.get(name)?;
-        if topic.error_code == tidelog_kafka::code::UNKNOWN_TOPIC_OR_PARTITION {
+        if topic.error_code == tidelog_kafka_wire::code::UNKNOWN_TOPIC_OR_PARTITION {
             return Some(DELETED);
         }
         let is_other = id != 0 && topic.topic_id.0 != 0 && topic.topic_id.0 != id;

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use tidelog_auth::scram;
-use tidelog_kafka::messages::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-};
+use tidelog_kafka_wire::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use tidelog_types::user::ScramMechanism;
 
 use super::file::Sasl;

@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use tidelog_kafka::messages::DescribeAclsRequest;
+use tidelog_kafka_wire::messages::DescribeAclsRequest;
 use tidelog_state::partition::WriteMode;
-use tidelog_types::acl::{
-    ANY_USER, Acl, AclOperation, PatternType, Permission, ResourceType, WILDCARD,
-};
+use tidelog_types::acl::{ANY_USER, Acl, AclOperation, PatternType, Permission, ResourceType, WILDCARD};
 use tidelog_types::inventory::Kind;
 
 use super::Run;

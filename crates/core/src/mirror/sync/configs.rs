@@ -4,10 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_kafka::messages::DescribeConfigsRequest;
-use tidelog_kafka::messages::describe_configs::{
-    DescribeConfigsResource, DescribeConfigsResourceResult as SourceConfig, DescribeConfigsResult,
-};
+use tidelog_kafka_wire::messages::DescribeConfigsRequest;
+use tidelog_kafka_wire::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult as SourceConfig, DescribeConfigsResult};
 use tidelog_state::metadata::ScopedConfig;
 use tidelog_types::inventory::{Kind, Path};
 

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
-use tidelog_kafka::code;
-use tidelog_kafka::messages::DescribeShareGroupOffsetsRequest;
-use tidelog_kafka::messages::describe_share_group_offsets::{RequestGroup, ResponsePartition};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::DescribeShareGroupOffsetsRequest;
+use tidelog_kafka_wire::messages::describe_share_group_offsets::{RequestGroup, ResponsePartition};
 use tidelog_proto::v1::QueueCheckpoint;
 use tidelog_state::metadata::{QueueChange, Section};
 use tidelog_types::inventory::Kind;

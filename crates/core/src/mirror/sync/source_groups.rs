@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use tidelog_kafka::ApiKey;
-use tidelog_kafka::messages::offset_fetch::OffsetFetchRequestGroup;
-use tidelog_kafka::messages::{FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest};
+use tidelog_kafka_wire::ApiKey;
+use tidelog_kafka_wire::messages::offset_fetch::OffsetFetchRequestGroup;
+use tidelog_kafka_wire::messages::{FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest};
 use tidelog_state::metadata::Section;
 use tidelog_types::inventory::Kind;
 
@@ -222,7 +222,7 @@ fn of_copies<'a>(
     committed: impl Iterator<Item = Committed<'a>>,
 ) -> Result<Offsets, Error> {
     let check = |code| check(code, format_args!("return the offsets of group {id}"));
-    if error_code != tidelog_kafka::code::GROUP_ID_NOT_FOUND {
+    if error_code != tidelog_kafka_wire::code::GROUP_ID_NOT_FOUND {
         check(error_code)?;
     }
     let machine = link.cluster.machine();

@@ -2,7 +2,7 @@
 //! file too, so it uses only `tidelog-kafka` and `bytes`.
 
 use bytes::{Buf, Bytes};
-use tidelog_kafka::{ApiKey, Decoded, Frame, Request, decode_request, encode_request};
+use tidelog_kafka_wire::{ApiKey, Decoded, Frame, Request, decode_request, encode_request};
 
 /// The allocation limit: fixed bytes, and bytes per input byte. Each of three nested arrays may
 /// claim one struct per remaining byte before the first element fails.
@@ -21,7 +21,7 @@ const ROUND_TRIP_BYTES_MAX: usize = 10_000;
 
 /// Decodes a frame without its size prefix, and checks that the request survives a round trip.
 pub(crate) fn run(input: &[u8]) -> String {
-    drop(tidelog_kafka::client_id(Bytes::copy_from_slice(input)));
+    drop(tidelog_kafka_wire::client_id(Bytes::copy_from_slice(input)));
     let decoded = match decode_request(Bytes::copy_from_slice(input)) {
         Ok(decoded) => decoded,
         Err(err) => return err.to_string(),

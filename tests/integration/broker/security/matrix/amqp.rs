@@ -1,7 +1,7 @@
 //! The rows for the AMQP methods that name a queue or an exchange.
 
 use futures_util::future::FutureExt;
-use tidelog_amqp::{Method, Table};
+use tidelog_amqp_wire::{Method, Table};
 use tidelog_types::acl::AclOperation::{self, Create, Delete, Describe, Read, Write};
 use tidelog_types::acl::ResourceType;
 

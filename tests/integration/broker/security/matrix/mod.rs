@@ -19,7 +19,7 @@ use futures_util::stream::{self, StreamExt};
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use tidelog_broker::config::AuthorizationMode;
-use tidelog_kafka::ApiKey;
+use tidelog_kafka_wire::ApiKey;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::queue_service_client::QueueServiceClient;
 use tidelog_proto::v1::topology_service_client::TopologyServiceClient;

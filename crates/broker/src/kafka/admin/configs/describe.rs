@@ -3,17 +3,11 @@
 use std::collections::BTreeSet;
 
 use tidelog_core::admin::{AdminView, ConfigType, ScopedConfig};
-use tidelog_kafka::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
-};
+use tidelog_kafka_wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym};
 
 use super::broker_names::broker_name;
 use super::broker_settings::{Setting, settings};
-use super::{
-    DEFAULT_CONFIG, DYNAMIC_DEFAULT_BROKER_CONFIG, DYNAMIC_TOPIC_CONFIG, Resource, groups,
-    source_id,
-};
+use super::{DEFAULT_CONFIG, DYNAMIC_DEFAULT_BROKER_CONFIG, DYNAMIC_TOPIC_CONFIG, Resource, groups, source_id};
 use crate::kafka::Context;
 use crate::kafka::admin::failure::{Failure, fields};
 use crate::kafka::admin::{TIMEOUT_MS_DEFAULT, flag_repeats};

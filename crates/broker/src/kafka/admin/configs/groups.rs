@@ -3,7 +3,7 @@
 use tidelog_core::Error;
 use tidelog_core::auth::Operation;
 use tidelog_core::queues::share_groups::CONFIG_DEFAULTS;
-use tidelog_kafka::messages::describe_configs::DescribeConfigsResourceResult as Entry;
+use tidelog_kafka_wire::messages::describe_configs::DescribeConfigsResourceResult as Entry;
 
 use super::DEFAULT_CONFIG;
 use crate::kafka::Context;

@@ -1,8 +1,8 @@
 //! `ListConfigResources` (KIP-1142).
 
-use tidelog_kafka::code;
-use tidelog_kafka::messages::list_config_resources::ConfigResource;
-use tidelog_kafka::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use tidelog_kafka_wire::code;
+use tidelog_kafka_wire::messages::list_config_resources::ConfigResource;
+use tidelog_kafka_wire::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
 use super::groups::GROUP;
 use super::{BROKER, TOPIC};

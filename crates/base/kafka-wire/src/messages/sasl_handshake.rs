@@ -1,0 +1,13 @@
+//! `SaslHandshake`, versions 0 to 1.
+
+use tidelog_kafka_wire::schema::structs;
+
+structs! {
+    SaslHandshakeRequest {
+        mechanism: String,
+    }
+    SaslHandshakeResponse {
+        error_code: i16,
+        mechanisms: Vec<String>,
+    }
+}

@@ -1,0 +1,35 @@
+//! `ShareGroupDescribe`, version 1.
+
+use tidelog_kafka_wire::messages::consumer_group_describe::Assignment;
+use tidelog_kafka_wire::schema::structs;
+
+structs! {
+    ShareGroupDescribeRequest {
+        group_ids: Vec<String>,
+        include_authorized_operations: bool,
+    }
+    ShareGroupDescribeResponse {
+        throttle_time_ms: i32,
+        groups: Vec<DescribedGroup>,
+    }
+    DescribedGroup {
+        error_code: i16,
+        error_message: Option<String>,
+        group_id: String,
+        group_state: String,
+        group_epoch: i32,
+        assignment_epoch: i32,
+        assignor_name: String,
+        members: Vec<Member>,
+        authorized_operations: i32 = i32::MIN,
+    }
+    Member {
+        member_id: String,
+        rack_id: Option<String>,
+        member_epoch: i32,
+        client_id: String,
+        client_host: String,
+        subscribed_topic_names: Vec<String>,
+        assignment: Assignment,
+    }
+}
