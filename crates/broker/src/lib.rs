@@ -34,8 +34,6 @@ mod http;
 mod kafka;
 mod listener;
 pub mod logging;
-#[doc(hidden)]
-pub mod positions;
 mod registry;
 mod sqs;
 

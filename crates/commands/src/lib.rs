@@ -53,20 +53,13 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue};
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 
 pub use commands::backup;
 pub use lab::{audit, demo, local};
-pub use terminal::{
-    Color, Column, Exit, Failure, Format, Output, Page, Zone, chain, parse_duration,
-};
-
+pub use terminal::{Color, Column, Exit, Failure, Format, Output, Page, Zone, chain, parse_duration};
 use args::{Cli, Command, TopicSubcommand};
-use commands::{
-    acl, apply, cluster, connections, consume, context, debug, doctor, dump, exchange, group, key,
-    man, mirror, partition, produce, queue, quota, remote, route, schema, security, server,
-    standalone, tail, token, topic, transaction, user, version, why,
-};
+use commands::{acl, apply, cluster, connections, consume, context, debug, doctor, dump, exchange, group, key, man, mirror, partition, produce, queue, quota, remote, route, schema, security, server, standalone, tail, token, topic, transaction, user, version, why};
 use lab::bench;
 use terminal::secret::hide_tokens;
 use terminal::{block_on, ignored_variables, report, warn};

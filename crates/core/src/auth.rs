@@ -8,8 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tidelog_types::acl::AclOperation;
-
-use crate::endpoint::Endpoint;
+use tidelog_text::Endpoint;
 
 /// Decides whether a caller may do something. It is asked for every batch, so it must be fast.
 pub trait Authorizer: Send + Sync + fmt::Debug + 'static {

@@ -93,7 +93,6 @@ mod core;
 mod counters;
 #[cfg(test)]
 mod docs_test;
-mod endpoint;
 mod environment;
 #[cfg(tidelog_faults)]
 pub mod faults;
@@ -137,7 +136,7 @@ pub use bootstrap::DataDir;
 pub use cluster::log_names::WithTopicNames;
 pub use config::Config;
 pub use counters::GaugeGuard;
-pub use endpoint::{Endpoint, ListenerId};
+pub use tidelog_text::{Endpoint, ListenerId};
 pub use environment::{Environment, LogFilter, software};
 pub use fetch::lookup::{Found, Lookup};
 pub use fetch::reader::{Fetched, READ_BYTES_MIN, Reader, Start};

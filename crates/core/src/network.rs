@@ -9,9 +9,9 @@ use futures_util::future::BoxFuture;
 use tidelog_raft::BoxedIo;
 use tidelog_types::sync::MutexExt;
 use tokio::net::TcpListener;
+use tidelog_text::Endpoint;
 
 use crate::config::HostPort;
-use crate::endpoint::Endpoint;
 
 /// Creates listeners.
 pub trait Network: Send + Sync + fmt::Debug + 'static {

@@ -5,18 +5,16 @@ use std::sync::Arc;
 
 use tidelog_state::metadata::AclTable;
 use tidelog_state::queue::Delegator;
-use tidelog_types::RaftGroupId;
-use tidelog_types::{AUDIT_TOPIC, ErrorCode};
+use tidelog_types::{RaftGroupId, AUDIT_TOPIC, ErrorCode};
 use tokio::time::Instant;
 use tracing::debug;
+use tidelog_text::{Endpoint, ListenerId};
 
 use crate::auth::{Caller, Operation, Principal, Resource};
 use crate::clients::{Connection, Consumer};
 use crate::cluster::Cluster;
 use crate::cluster::route::{LeaderCall, Policy};
 use crate::config::AuthorizationMode;
-use crate::endpoint::Endpoint;
-use crate::endpoint::ListenerId;
 use crate::security::Transport;
 use crate::security::audit::{Event, EventKind};
 use crate::security::login::{Login, Proof};

@@ -4,9 +4,9 @@ use std::io;
 use std::path::PathBuf;
 
 use tidelog_log::disk::LockError;
+use tidelog_text::{Endpoint, ListenerId};
 
 use crate::config::{ConfigError, HostPort};
-use crate::endpoint::{Endpoint, ListenerId};
 use crate::identity::IdentityError;
 
 /// Why a broker failed to start. Each message is one line that says what to do.

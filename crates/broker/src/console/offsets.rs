@@ -6,14 +6,11 @@ use std::ops::Range;
 use jiff::tz::TimeZone;
 use tidelog_core::{Error, Session, invalid, limits};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{
-    self, Isolation, ListedOffset, OffsetBound, describe_topics_result, list_offsets_result,
-};
-use tidelog_types::Offset;
-use tidelog_types::{ErrorCode, Timestamp};
+use tidelog_proto::v1::{self, Isolation, ListedOffset, OffsetBound, describe_topics_result, list_offsets_result};
+use tidelog_types::{Offset, ErrorCode, Timestamp};
+use tidelog_text::positions::{To, check_offset};
 
 use super::format;
-use crate::positions::{To, check_offset};
 
 pub(super) const START: Spec = Spec::Bound(OffsetBound::Earliest as i32);
 pub(super) const END: Spec = Spec::Bound(OffsetBound::Latest as i32);

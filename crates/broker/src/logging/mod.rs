@@ -15,7 +15,6 @@ use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt};
 
-pub use escape::escape_controls;
 pub use tidelog_core::report_panics;
 
 use tidelog_core::config::{LogConfig, LogFormat, LogLevel};

@@ -5,8 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use tidelog_auth::token::TokenHash;
-use tidelog_broker::Endpoint;
-use tidelog_broker::config::HostPort;
+use tidelog_text::{Endpoint, HostPort};
 use toml::{Table, Value};
 
 use super::{Directory, security_section};

@@ -95,6 +95,6 @@ impl Planned {
 }
 
 pub(super) fn read(path: &Path) -> Result<String, Failure> {
-    tidelog_broker::config::read_text(path)
+    tidelog_text::read_text(path)
         .map_err(|err| Failure::because(format!("cannot read {}", path.display()), &err))
 }

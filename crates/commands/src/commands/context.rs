@@ -6,13 +6,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 
 use crate::terminal::contexts::{Context, Contexts, path};
-use crate::terminal::{
-    Column, CredentialOptions, Failure, Globals, Page, Target, TlsOptions, address, confirm_local,
-    or_dash, warn,
-};
+use crate::terminal::{Column, CredentialOptions, Failure, Globals, Page, Target, TlsOptions, address, confirm_local, or_dash, warn};
 
 /// The maximum length of a context name.
 const NAME_BYTES_MAX: usize = 64;

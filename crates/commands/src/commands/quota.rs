@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use indicatif::HumanBytes;
 use serde::Serialize;
-use tidelog_broker::config::parse_size;
+use tidelog_text::parse_size;
 use tidelog_client::security::{Quota, QuotaChange};
 use tidelog_types::user::QuotaKey;
 

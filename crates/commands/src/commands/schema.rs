@@ -7,11 +7,9 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
-use tidelog_broker::config::{read_text, read_text_from};
+use tidelog_text::{read_text, read_text_from};
 use tidelog_client::ErrorCode;
-use tidelog_client::schemas::{
-    Compatibility, Registered, RegistryMode, Schema, SchemaFormat, SchemaId, Schemas, Setting,
-};
+use tidelog_client::schemas::{Compatibility, Registered, RegistryMode, Schema, SchemaFormat, SchemaId, Schemas, Setting};
 use tidelog_schema::{DiffLine, diff};
 use tidelog_types::schema::SCHEMA_BYTES_MAX;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tidelog_auth::token::{ApiToken, PREFIX, parse_id};
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 use tidelog_client::security::TokenDescription;
 use tidelog_types::{ErrorCode, Timestamp};
 

@@ -1,6 +1,6 @@
 //! Turns client errors into messages with a suggested next step.
 
-use tidelog_broker::config::{DURATION_UNITS, SIZE_UNITS};
+use tidelog_text::{DURATION_UNITS, SIZE_UNITS};
 use tidelog_client::{ConnectFailure, Error, ErrorCode};
 
 use crate::terminal::{Failure, chain};

@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-use tidelog_broker::config::HostPort;
+use tidelog_text::HostPort;
 
 use crate::terminal::Failure;
 

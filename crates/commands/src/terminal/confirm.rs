@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 
 use crate::terminal::{Failure, Globals, Target};
 

@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
-use tidelog_broker::config::{expand_home, read_text};
+use tidelog_text::{expand_home, read_text};
 
 use crate::terminal::{CredentialOptions, Failure, TlsOptions};
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use tidelog_broker::config::expand_home;
+use tidelog_text::expand_home;
 
 use super::contexts::saved_path;
 use super::{Failure, Login, shell_word};

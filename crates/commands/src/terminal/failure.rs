@@ -1,11 +1,10 @@
 //! Command errors and exit codes.
 
 use std::error::Error;
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 use std::process::ExitCode;
 
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 use tidelog_types::ErrorCode;
 
 use super::secret::hide_tokens;

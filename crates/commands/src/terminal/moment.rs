@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use tidelog_broker::config::{self};
-use tidelog_broker::positions::Moment;
+use tidelog_broker::config;
+use tidelog_text::positions::Moment;
 use tidelog_types::Timestamp;
 
 use crate::terminal::Failure;

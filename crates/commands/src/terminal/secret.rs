@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, IsTerminal};
 use std::path::Path;
 
 use tidelog_auth::token::{ApiToken, PREFIX, TokenHash};
-use tidelog_broker::config::{read_text, read_text_from};
+use tidelog_text::{read_text, read_text_from};
 
 use super::{Exit, Failure};
 

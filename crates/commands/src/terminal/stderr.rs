@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use anstyle::{AnsiColor, Style};
 use tidelog_broker::config::{UnknownVariable, unknown_variables};
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 use tidelog_types::inventory;
 
 use super::secret::hide_tokens;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use tidelog_broker::config::expand_home;
+use tidelog_text::expand_home;
 use tidelog_client::Tls;
 
 use super::contexts::saved_path;

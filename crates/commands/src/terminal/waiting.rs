@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 use tokio::time::{Instant, sleep};
 
 use super::Failure;

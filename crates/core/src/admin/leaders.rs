@@ -5,20 +5,17 @@ use std::time::Duration;
 
 use tidelog_proto::v1::describe_partition_raft_result::Result as Described;
 use tidelog_proto::v1::transfer_leader_result::Result as Transferred;
-use tidelog_proto::v1::{
-    DescribePartitionRaftRequest, PartitionRaft, TopicPartition, TransferLeaderItem,
-    TransferLeaderRequest,
-};
+use tidelog_proto::v1::{DescribePartitionRaftRequest, PartitionRaft, TopicPartition, TransferLeaderItem, TransferLeaderRequest};
 use tidelog_state::metadata::Machine;
 use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Timestamp};
 use tokio::time::{Instant, timeout_at};
+use tidelog_text::Endpoint;
 
 use super::{Admin, Response};
 use crate::Error;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::cluster::route::{Attempt, LeaderCall, Policy, Repeat};
-use crate::endpoint::Endpoint;
 use crate::operations::partitions::describe_metadata_raft;
 use crate::security::audit::requests::run_audited;
 

@@ -4,19 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_state::metadata::{
-    Address, Broker, BrokerSpec, ClusterId, Command, Machine, Software, check_levels,
-};
+use tidelog_state::metadata::{Address, Broker, BrokerSpec, ClusterId, Command, Machine, Software, check_levels};
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevels, Incarnation, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
+use tidelog_text::ListenerId;
 
 use super::contacts::Responses;
 use super::handshake::Handshake;
 use super::{formation, levels};
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
-use crate::endpoint::ListenerId;
 use crate::environment::Environment;
 use crate::identity::{FIRST_INCARNATION, Identity};
 use crate::operations::raise::SERVES_FROM;

@@ -16,10 +16,10 @@ use tidelog_proto::v1;
 use tidelog_raft::BoxedIo;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};
+use tidelog_text::ListenerId;
 
 use self::socket::{Socket, SocketState};
 use crate::auth::{Caller, Principal};
-use crate::endpoint::ListenerId;
 use crate::limits::fair::ClientName;
 use crate::{Account, ClientMemory, Core, Limit};
 

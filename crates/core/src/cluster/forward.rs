@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-pub(crate) use tidelog_proto::rpc::Rpc;
 use tidelog_proto::unary::{AnyCodec, AnyMessage};
 use tidelog_proto::v1::{self, Error};
 use tidelog_types::{BrokerId, ErrorCode};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
+use tidelog_text::Endpoint;
+pub(crate) use tidelog_proto::rpc::Rpc;
 
 use super::Cluster;
 use super::connections::Peers;
-use crate::endpoint::Endpoint;
 use crate::limits::MESSAGE_BYTES_MAX;
 
 /// Whether the receiver may hold the request for a long time before it responds.

@@ -38,22 +38,19 @@ use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
 use tidelog_state::metadata::{Address, Broker, Machine, Software};
 use tidelog_state::partition::CompactionPolicy;
 use tidelog_types::opaque::Opaque;
-use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, NodeId, Offset, PartitionId, RaftGroupId, TopicId, plural,
-};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, NodeId, Offset, PartitionId, RaftGroupId, TopicId, plural};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
+use tidelog_text::{Endpoint, ListenerId};
 
 use self::connections::Peers;
 use self::down_brokers::DownBrokers;
-use self::hosted::can_serve;
-use self::hosted::{Hosted, Replica, ReplicaState};
+use self::hosted::{can_serve, Hosted, Replica, ReplicaState};
 use self::producer_ids::ProducerIds;
-pub(crate) use self::propose::{rejected, unexpected};
 use self::view::View;
-use crate::endpoint::{Endpoint, ListenerId};
 use crate::identity::{FIRST_INCARNATION, Identity};
 use crate::{Core, LimitLog};
+pub(crate) use self::propose::{rejected, unexpected};
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);

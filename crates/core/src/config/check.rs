@@ -1,7 +1,8 @@
 //! Checks that config values are consistent with each other.
 
+use tidelog_text::Endpoint;
+
 use super::{Config, ConfigError};
-use crate::endpoint::Endpoint;
 use crate::limits;
 
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {

@@ -1,7 +1,8 @@
 //! The listeners that are off unless they are configured.
 
+use tidelog_text::{Endpoint, ListenerId};
+
 use super::{Config, HostPort, ListenerConfig, ListenerTls, Span};
-use crate::endpoint::{Endpoint, ListenerId};
 
 /// A listener that is off by default. Its clients are never told an address, so it advertises none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

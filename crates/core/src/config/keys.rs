@@ -1,12 +1,9 @@
 //! The table of config keys, with the type, bounds and description of each.
 
-use super::networks;
+use tidelog_text::ListenerId;
+
+use super::{networks, AuthorizationMode, CertificatePrincipal, ClientAuth, Config, NetworkListener, Proxies, TlsMode, TokenHash};
 use super::values::{Value, within};
-use super::{
-    AuthorizationMode, CertificatePrincipal, ClientAuth, Config, NetworkListener, Proxies, TlsMode,
-    TokenHash,
-};
-use crate::endpoint::ListenerId;
 
 /// A config key, whose value is stored in a `T`.
 pub(super) struct Key<T = Config> {
@@ -122,8 +119,11 @@ macro_rules! required {
     };
 }
 
-use super::values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
 use std::path::PathBuf;
+
+use tidelog_text::HostPort;
+
+use super::values::{ByteSize, InitialBroker, LogFormat, LogLevel, Span};
 
 keys! {
     /// The keys of each listener in `network`, without the prefix `network.NAME.PROTOCOL`.

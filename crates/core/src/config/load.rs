@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use tidelog_text::read_text;
+
 use super::Config;
 use super::keys::{self, KEYS, Key, NETWORK_KEYS};
 use super::memory_fit::{self, MemoryFit};
-use super::text::read_text;
 use super::variables::is_service_link;
 
 /// An invalid configuration. It displays as one line.

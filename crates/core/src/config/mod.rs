@@ -17,10 +17,7 @@ mod reference;
 mod remote;
 mod sections;
 mod security;
-mod text;
 mod tls;
-mod topic_units;
-mod units;
 mod values;
 mod variables;
 
@@ -29,8 +26,9 @@ use std::time::Duration;
 
 use tidelog_raft::BackgroundLimits;
 use tidelog_types::BrokerId;
-
-use crate::endpoint::{Endpoint, ListenerId};
+use tidelog_text::{Endpoint, ListenerId};
+pub use tidelog_auth::token::TokenHash;
+pub use tidelog_text::HostPort;
 
 pub use front_ends::{AmqpListener, ConsoleListener, OptionalListener};
 pub use keys::variable_of;
@@ -40,19 +38,12 @@ pub use networks::NetworkListener;
 pub use proxies::{Proxies, ProxyConfig};
 pub use reference::reference;
 pub use remote::RemoteConfig;
-pub use sections::{
-    GroupsConfig, JournalConfig, KafkaConfig, LimitsConfig, ListenerConfig, Listeners, LogConfig,
-    MirrorConfig, RaftConfig, ReplicasConfig, StorageConfig, TransactionsConfig,
-};
-pub(crate) use security::is_loopback;
+pub use sections::{GroupsConfig, JournalConfig, KafkaConfig, LimitsConfig, ListenerConfig, Listeners, LogConfig, MirrorConfig, RaftConfig, ReplicasConfig, StorageConfig, TransactionsConfig};
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
-pub use text::{TextReader, expand_home, read_text, read_text_from};
-pub use tidelog_auth::token::TokenHash;
 pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};
-pub use topic_units::convert_units;
-pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, format_millis, parse_duration, parse_size};
-pub use values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
+pub use values::{ByteSize, InitialBroker, LogFormat, LogLevel, Span};
 pub use variables::{UnknownVariable, is_broker_variable, unknown_variables};
+pub(crate) use security::is_loopback;
 
 /// A broker's configuration. `docs/config.md` describes each key in detail.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 //! The `network` section: further gRPC and Kafka listeners, whose clients get other addresses.
 
+use tidelog_text::{Endpoint, ListenerId};
+
 use super::{Config, HostPort, ListenerConfig, ListenerTls, Proxies};
-use crate::endpoint::{Endpoint, ListenerId};
 use crate::limits::NETWORKS_MAX;
 
 const NAME_BYTES_MAX: usize = 32;

@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use tidelog_text::{Endpoint, ListenerId};
 
 use super::Config;
 use super::values::{Value, toml_list};
-use crate::endpoint::{Endpoint, ListenerId};
 
 /// A list of IP addresses and ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,9 +2,10 @@
 
 use std::fmt::Write;
 
+use tidelog_text::Endpoint;
+
 use super::keys::{KEYS, Key, NETWORK_KEYS, variable_of};
 use super::{Config, NetworkListener};
-use crate::endpoint::Endpoint;
 
 const HEAD: &str = "# Broker configuration
 

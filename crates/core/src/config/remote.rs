@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use tidelog_remote::{CloudConfig, Proxy};
+use tidelog_text::read_text;
 
 use super::values::Value;
-use super::{ByteSize, Span, read_text};
+use super::{ByteSize, Span};
 
 /// The object store, and how a broker uses it. `docs/config.md` describes each key.
 #[derive(Clone, Debug, PartialEq, Eq)]

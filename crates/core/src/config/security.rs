@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use tidelog_auth::token::TokenHash;
 use tidelog_types::acl::{ANY_USER, validate_principal};
 use tidelog_types::user::ANONYMOUS_USER;
+use tidelog_text::{Endpoint, ListenerId};
 
 use super::values::{Value, toml_list, words};
 use super::{Config, HostPort, ListenerTls, TlsMode};
-use crate::endpoint::{Endpoint, ListenerId};
 
 /// The keys in `security`.
 #[derive(Clone, Debug, PartialEq, Eq)]

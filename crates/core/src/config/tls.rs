@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use tidelog_text::{Endpoint, ListenerId};
+
 use super::values::{Value, words};
-use crate::endpoint::{Endpoint, ListenerId};
 
 /// The TLS settings of the gRPC, HTTP and Kafka listeners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -10,18 +10,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_proto::v1::{
-    CommandRequest, Error, RequestReplacementRequest, RequestReplacementResponse,
-};
+use tidelog_proto::v1::{CommandRequest, Error, RequestReplacementRequest, RequestReplacementResponse};
 use tidelog_state::metadata::{Broker, Command, Machine};
 use tidelog_types::{BrokerId, ErrorCode, Incarnation, LogIndex, NodeId, RaftGroupId};
 use tokio::sync::{Mutex, broadcast};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
+use tidelog_text::Endpoint;
 
 use crate::cluster::Cluster;
 use crate::cluster::propose::execute;
-use crate::endpoint::Endpoint;
 use crate::identity::FIRST_INCARNATION;
 use crate::replicas::availability::Availability;
 use crate::replicas::quorums;

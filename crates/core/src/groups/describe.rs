@@ -4,22 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::TryFutureExt;
-use futures_util::future::join_all;
-use tidelog_proto::v1::{
-    DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse, Error,
-    GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest,
-    ListGroupsResponse,
-};
-use tidelog_state::group::{
-    ClassicGroup, ClassicMember, Command, Group, Member, State, consumer_protocol,
-};
+use futures_util::future::{TryFutureExt, join_all};
+use tidelog_proto::v1::{DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse, Error, GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest, ListGroupsResponse};
+use tidelog_state::group::{ClassicGroup, ClassicMember, Command, Group, Member, State, consumer_protocol};
 use tidelog_state::metadata::PARTITIONS_MAX;
-use tidelog_types::{
-    BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName,
-};
+use tidelog_types::{BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName};
 use tokio::time::Instant;
 use tracing::info;
+use tidelog_text::Endpoint;
 
 use super::coordinator::new_partitions;
 use super::offsets::all_offsets;
@@ -29,7 +21,6 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::cluster::route::Failure;
 use crate::coordinator::{LocalCoordinator, coordinators};
-use crate::endpoint::Endpoint;
 use crate::{Session, limits};
 
 /// How long another broker may take to list the groups that it coordinates.

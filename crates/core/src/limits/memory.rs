@@ -1,14 +1,11 @@
 //! Derives a broker's maximum memory use and open files from its limits.
 
-use super::{
-    DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX,
-    SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX,
-    VALIDATIONS_MIN,
-};
-use crate::config::{Config, TlsMode};
-use crate::endpoint::Endpoint;
+use tidelog_text::Endpoint;
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
+
+use super::{DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX, SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX, VALIDATIONS_MIN};
+use crate::config::{Config, TlsMode};
 
 /// The memory of an idle broker, in bytes.
 pub(super) const MEMORY_BASE: u64 = 64 << 20;

@@ -25,7 +25,7 @@ pub use memory::{
 pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes, decompression_budget};
 pub use reference::reference;
 
-pub use tidelog_types::batch::BATCH_BYTES_MAX;
+pub use tidelog_types::batch::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 
 /// The largest gRPC request or response in bytes: one batch plus its envelope.
 pub const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
@@ -138,9 +138,6 @@ pub const FETCH_RECORDS_MAX: usize = 10_000;
 /// The most bytes of records in a `FetchRecords` response. With the other fields, the response
 /// stays below the 4 MiB that gRPC clients accept by default.
 pub const FETCH_RECORDS_BYTES_MAX: usize = (4 << 20) - (1 << 10);
-
-/// The most bytes that a batch may decompress to, when it is produced and for `FetchRecords`.
-pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The most bytes that a batch for a compacted topic may decompress to. Compaction must be able to
 /// read it.

@@ -1,17 +1,15 @@
 //! `DescribeClusterSettings` and `AlterClusterSettings`: the settings that change without a restart.
 
-use tidelog_proto::v1::{
-    self, AlterClusterSettingsRequest, AlterClusterSettingsResponse, ConfigValue,
-    DescribeClusterSettingsRequest, DescribeClusterSettingsResponse, Error,
-};
+use tidelog_proto::v1::{self, AlterClusterSettingsRequest, AlterClusterSettingsResponse, ConfigValue, DescribeClusterSettingsRequest, DescribeClusterSettingsResponse, Error};
 use tidelog_state::metadata::{BalancerMode, ClusterSetting, Command, Machine};
 use tidelog_types::ErrorCode;
 use tracing::info;
+use tidelog_text::{format_millis, parse_duration, parse_size};
 
 use crate::Session;
 use crate::auth::{Operation, Resource};
 use crate::cluster::rejected;
-use crate::config::{ByteSize, format_millis, parse_duration, parse_size};
+use crate::config::ByteSize;
 use crate::controller::balancer::Policy;
 use crate::request::{admin_deadline, at_most};
 

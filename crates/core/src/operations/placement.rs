@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_state::metadata::{Broker, Machine};
 use tidelog_types::{RaftGroupId, TopicId};
+use tidelog_text::ListenerId;
 
 use crate::cluster::Cluster;
 use crate::controller::balancer::mode_warning;
-use crate::endpoint::ListenerId;
 use crate::replicas::reassignment::format_ids;
 
 /// How many partitions a warning names.

@@ -3,9 +3,9 @@
 use tidelog_raft::Partition;
 use tidelog_state::metadata::Machine;
 use tidelog_types::{BrokerId, NodeId, Offset, RaftGroupId};
+use tidelog_text::ListenerId;
 
 use crate::cluster::Cluster;
-use crate::endpoint::ListenerId;
 
 /// Whether this broker's replica may serve a consumer in `rack` at `offset`, although it does not
 /// lead. Other racks are refused, or a consumer would stay on a former leader.

@@ -6,11 +6,11 @@ use tidelog_proto::v1::ConfigureQueueRequest;
 use tidelog_state::metadata::Machine;
 use tidelog_state::queue::DeathReason;
 use tidelog_types::TopicId;
+use tidelog_text::format_millis;
 
 use super::counts::{Count, Messages};
 use super::{Finding, States, is_tighter};
 use crate::auth::{Operation, Resource};
-use crate::config::format_millis;
 use crate::queues::calls::definitions::requested_settings;
 use crate::queues::calls::native::name_of;
 use crate::queues::{Overflow, Queue, QueueSettings, group_name, topic_name};

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tidelog_state::metadata::{ConfigScope, Machine, TierMode, Topic, TopicConfig};
 use tidelog_state::partition::WriteMode;
+use tidelog_text::format_millis;
 
 use super::counts::Count;
 use super::{Finding, States, is_tighter};
-use crate::config::format_millis;
 use crate::queues::QualifiedName;
 
 /// The configs that guard a topic, each with its values from the weakest to the strongest, and with what

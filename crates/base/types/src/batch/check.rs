@@ -12,6 +12,9 @@ const RECORD_BYTES_MIN: u64 = 7;
 /// The largest batch that any topic can allow, in bytes.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
 
+/// The most bytes that a batch may decompress to, when it is produced and for `FetchRecords`.
+pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+
 /// The maximum number of records in a batch. It protects the memory of consumers, which a size
 /// limit alone would not. A record can be as small as 7 bytes, and compression can shrink it a
 /// thousandfold, but a decoded record takes far more memory.

@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use tidelog_core::{Error, invalid};
-use tidelog_proto::v1::{
-    DescribeGroupResponse, Isolation, SeekGroupRequest, SeekTarget, seek_group_result,
-};
+use tidelog_proto::v1::{DescribeGroupResponse, Isolation, SeekGroupRequest, SeekTarget, seek_group_result};
 use tidelog_types::Offset;
+use tidelog_text::positions::{Reset, ResetPreview};
 
 use super::groups::{describe, positions};
 use crate::console::call::{Call, Outcome, Reply, first_error};
 use crate::console::command::Command;
 use crate::console::{format, offsets};
-use crate::positions::{Reset, ResetPreview};
 
 /// The most partitions that a preview lists.
 const ROWS_MAX: usize = 200;

@@ -5,7 +5,7 @@
 
 use serde_json::json;
 use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::config::convert_units;
+use tidelog_text::convert_units;
 use tidelog_core::{Error, invalid, limits};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{self, ConfigValue, create_topics_result, trim_partitions_result};

@@ -6,7 +6,7 @@ use std::io::{self, BufReader, IsTerminal, Read, Seek};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use tidelog_broker::config::{TextReader, expand_home};
+use tidelog_text::{TextReader, expand_home};
 
 use super::target::{failed, is_stdio};
 use crate::terminal::Failure;

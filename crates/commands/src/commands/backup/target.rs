@@ -5,7 +5,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use tempfile::{Builder, NamedTempFile};
-use tidelog_broker::config::expand_home;
+use tidelog_text::expand_home;
 use tidelog_types::TopicName;
 
 use super::contents::Contents;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use indicatif::HumanBytes;
 use serde::Serialize;
-use tidelog_broker::{Endpoint, ListenerId};
+use tidelog_text::{Endpoint, ListenerId};
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, Listener};
 use tidelog_types::{FeatureLevel, FeatureLevels};
@@ -88,7 +88,7 @@ pub(crate) async fn fetch(client: &Client) -> Result<Vec<BrokerView>, Failure> {
     let view = |broker: BrokerDescription| {
         let id = broker.id.0;
         let address = |listener: Listener| AddressView {
-            address: tidelog_broker::config::HostPort { host: listener.host, port: listener.port }
+            address: tidelog_text::HostPort { host: listener.host, port: listener.port }
                 .to_string(),
             listener: listener.name,
         };

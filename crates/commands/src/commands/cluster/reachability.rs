@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_broker::config::HostPort;
-use tidelog_broker::{Endpoint, ListenerId};
+use tidelog_text::{HostPort, Endpoint, ListenerId};
 use tidelog_client::admin::BrokerDescription;
 use tokio::net::TcpStream;
 use tokio::time::timeout;

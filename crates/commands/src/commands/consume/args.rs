@@ -1,7 +1,7 @@
 //! Arguments of `tidelog consume` and `tidelog tail`.
 
 use clap::Args;
-use tidelog_broker::positions::{From, Until};
+use tidelog_text::positions::{From, Until};
 use tidelog_types::TopicName;
 
 use crate::terminal::record::Template;

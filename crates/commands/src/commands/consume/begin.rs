@@ -1,7 +1,6 @@
 //! Builds a reader from `--from`, `--until` and `-p`.
 
-use tidelog_broker::positions::Moment;
-use tidelog_broker::positions::{From, Until};
+use tidelog_text::positions::{Moment, From, Until};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until as ReadUntil};
 use tidelog_types::{Offset, TopicPartition};

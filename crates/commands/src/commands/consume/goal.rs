@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_broker::positions::{From, Until};
+use tidelog_text::positions::{From, Until};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Consumer};
 use tidelog_types::{Offset, TopicPartition};

@@ -1,6 +1,6 @@
 //! Validates `-g`, `--instance` and `--from`, and configures a group consumer from them.
 
-use tidelog_broker::positions::From;
+use tidelog_text::positions::From;
 use tidelog_client::{Client, ConsumerBuilder, StartPolicy};
 use tidelog_types::{GroupName, InstanceId};
 

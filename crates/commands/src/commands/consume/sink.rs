@@ -2,7 +2,7 @@
 
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 use tidelog_client::Client;
 
 use super::args::RecordFormat;

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use tidelog_broker::config::HostPort;
-use tidelog_broker::{Config, Endpoint};
+use tidelog_text::{HostPort, Endpoint};
+use tidelog_broker::Config;
 
 use super::finding::Finding;
 use super::listeners::{self, Listener};

@@ -3,8 +3,8 @@
 use std::io;
 use std::net::TcpListener;
 
-use tidelog_broker::config::HostPort;
-use tidelog_broker::{Config, Endpoint, ListenerId};
+use tidelog_text::{HostPort, Endpoint, ListenerId};
+use tidelog_broker::Config;
 
 use super::finding::Finding;
 

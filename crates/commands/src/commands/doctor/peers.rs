@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_broker::Config;
-use tidelog_broker::config::HostPort;
+use tidelog_text::HostPort;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
-use tidelog_broker::positions::To;
+use tidelog_text::positions::To;
 use tidelog_types::{PartitionId, TopicName, TopicPartition};
 
 use crate::commands::partition::topic_partition;

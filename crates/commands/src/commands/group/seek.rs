@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_broker::positions::{Reset, ResetPreview, To, check_offset};
+use tidelog_text::positions::{Reset, ResetPreview, To, check_offset};
 use tidelog_client::admin::{Admin, OffsetAt, OffsetChange, PerItem};
 use tidelog_client::{Client, Position};
 use tidelog_types::{ErrorCode, GroupName, Offset, TopicPartition};

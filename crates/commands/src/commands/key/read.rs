@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::ops::Bound;
 
 use clap::Args;
-use tidelog_broker::positions::Moment;
+use tidelog_text::positions::Moment;
 use tidelog_client::Client;
 use tidelog_client::keys::{Change, Keys, Token};
 use tidelog_types::{PartitionId, TopicName};

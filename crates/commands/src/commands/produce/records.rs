@@ -2,7 +2,7 @@
 
 use std::io::{self, BufReader, Read};
 
-use tidelog_broker::config::TextReader;
+use tidelog_text::TextReader;
 
 use super::line_format::{Encoding, LineFormat};
 use crate::terminal::Failure;

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde::Serialize;
-use tidelog_broker::positions::To;
+use tidelog_text::positions::To;
 use tidelog_client::Client;
 use tidelog_client::queue::Queue;
 use tidelog_types::PartitionId;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use tidelog_broker::positions::To;
+use tidelog_text::positions::To;
 use tidelog_client::Client;
 use tidelog_client::queue::NewQueue;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
-use tidelog_broker::config::format_millis;
+use tidelog_text::format_millis;
 use tidelog_client::Client;
 use tidelog_client::queue::{Queue, QueueProgress, QueueSummary};
 use tidelog_types::queue::DropReason;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
-use tidelog_broker::ListenerId;
+use tidelog_text::ListenerId;
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, ListenerTls};
 use tidelog_tls::format_time;
@@ -15,9 +15,7 @@ use tidelog_tls::format_time;
 use super::authorization::{self, Authorization, NextMode, next_mode};
 use crate::certificates::is_loopback;
 use crate::connection::connect;
-use crate::terminal::{
-    Column, Exit, Failure, Globals, Page, Target, or_dash, parse_duration, plural,
-};
+use crate::terminal::{Column, Exit, Failure, Globals, Page, Target, or_dash, parse_duration, plural};
 
 /// The modes, in the order of a migration.
 const MODES: [&str; 4] = ["off", "accept", "prefer", "require"];

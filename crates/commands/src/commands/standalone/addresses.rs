@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Serialize;
-use tidelog_broker::config::{HostPort, TlsMode};
-use tidelog_broker::{Config, Endpoint};
+use tidelog_text::{HostPort, Endpoint};
+use tidelog_broker::config::TlsMode;
+use tidelog_broker::Config;
 
 use crate::terminal::{Failure, Format, Globals, Output, Page};
 

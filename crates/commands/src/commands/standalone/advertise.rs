@@ -6,8 +6,8 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use tidelog_broker::config::{HostPort, read_text};
-use tidelog_broker::{Config, Endpoint};
+use tidelog_text::{HostPort, read_text, Endpoint};
+use tidelog_broker::Config;
 
 use super::settings::LISTENERS;
 use crate::certificates::is_loopback;

@@ -6,8 +6,9 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use tempfile::TempDir;
 use tidelog_auth::token::ApiToken;
-use tidelog_broker::config::{AuthorizationMode, ConfigError, HostPort, MemoryFit, variable_of};
-use tidelog_broker::{Config, Endpoint};
+use tidelog_broker::config::{AuthorizationMode, ConfigError, MemoryFit, variable_of};
+use tidelog_text::{HostPort, Endpoint};
+use tidelog_broker::Config;
 use tidelog_client::{Client, Credentials};
 
 use super::addresses::Addresses;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use tidelog_broker::positions::To;
+use tidelog_text::positions::To;
 use tidelog_types::TopicName;
 
 use super::config_value::normalize;

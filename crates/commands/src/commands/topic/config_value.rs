@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_broker::ConfigSpec;
-use tidelog_broker::config::convert_units;
+use tidelog_text::convert_units;
 
 use crate::terminal::{Color, warn};
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_broker::positions::To;
+use tidelog_text::positions::To;
 use tidelog_client::Client;
 use tidelog_client::admin::OffsetAt;
 use tidelog_types::{ErrorCode, Gaps, Offset, TopicPartition};

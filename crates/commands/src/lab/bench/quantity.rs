@@ -4,7 +4,7 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use tidelog_broker::config::{parse_duration, parse_size};
+use tidelog_text::{parse_duration, parse_size};
 
 /// The unit of a flag.
 #[derive(Clone, Copy, Debug)]

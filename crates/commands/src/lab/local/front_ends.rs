@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use tidelog_broker::Endpoint;
+use tidelog_text::Endpoint;
 
 use super::ports::listen_once;
 use super::{Error, LocalCluster, free_ports};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use reqwest::header::AUTHORIZATION;
 use reqwest::{Client, redirect};
-use tidelog_broker::config::HostPort;
+use tidelog_text::HostPort;
 use tidelog_tls::ClientTls;
 
 /// The maximum response size. The metrics of a small cluster are far smaller.

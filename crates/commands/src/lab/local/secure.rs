@@ -3,13 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use tidelog_broker::Endpoint;
+use tidelog_text::Endpoint;
 use tidelog_tls::Certificate;
 
 use super::{Broker, LocalCluster};
-use crate::certificates::{
-    ADMIN, BrokerSpec, DEFAULT_DAYS, Directory, create_admin_token, security_section,
-};
+use crate::certificates::{ADMIN, BrokerSpec, DEFAULT_DAYS, Directory, create_admin_token, security_section};
 use crate::terminal::Failure;
 
 /// A restart renews the certificates that expire within this time.

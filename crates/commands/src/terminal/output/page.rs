@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use anstyle::{AnsiColor, Style};
 use comfy_table::{CellAlignment, Table};
-use tidelog_broker::logging::escape_controls;
+use tidelog_text::escape_controls;
 
 /// A column of a table.
 #[derive(Clone, Copy, Debug)]

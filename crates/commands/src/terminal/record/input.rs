@@ -17,7 +17,7 @@ use bytes::Bytes;
 use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use tidelog_broker::positions::epoch;
+use tidelog_text::positions::epoch;
 use tidelog_types::{PartitionId, Timestamp};
 
 use super::splitter::Strings;

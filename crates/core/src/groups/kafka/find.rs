@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tidelog_types::{BrokerId, ErrorCode};
 use tokio::time::Instant;
+use tidelog_text::{Endpoint, ListenerId};
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::route::Failure;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::coordinator::{create_coordinators, live_leader};
-use crate::endpoint::{Endpoint, ListenerId};
 use crate::request::group_name;
 use crate::transactions::authorized_id;
 use crate::{Error, Session};

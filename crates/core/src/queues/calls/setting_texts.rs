@@ -2,8 +2,8 @@
 
 use tidelog_proto::v1::QueueSetting;
 use tidelog_state::queue::NAME_BYTES_MAX;
+use tidelog_text::{format_millis, parse_duration, parse_size};
 
-use crate::config::{format_millis, parse_duration, parse_size};
 use crate::queues::{DeadLetterTarget, Overflow, QueueSettings};
 
 /// The value of a limit that is turned off.

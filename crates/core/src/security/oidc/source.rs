@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use hyper::header::HeaderValue;
 use tidelog_auth::jwt::{KeySet, discovery};
+use tidelog_text::read_text;
 
 use super::download;
 use crate::Core;
-use crate::config::{OidcConfig, read_text};
+use crate::config::OidcConfig;
 
 /// Where the broker starts to look for the keys.
 pub(super) struct Source<'a> {

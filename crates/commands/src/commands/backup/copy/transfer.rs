@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tidelog_broker::limits::DECOMPRESSED_BYTES_MAX;
+use tidelog_types::batch::DECOMPRESSED_BYTES_MAX;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Compression, Delivery, Position, Producer};
 use tidelog_types::{Offset, PartitionId, TopicName};

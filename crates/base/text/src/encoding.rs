@@ -28,8 +28,8 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 pub fn read_text_from(input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     if input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-        let limit = super::ByteSize(FILE_BYTES_MAX);
-        return Err(invalid(format!("the file is larger than the limit of {limit}")));
+        let limit = FILE_BYTES_MAX >> 20;
+        return Err(invalid(format!("the file is larger than the limit of {limit}MiB")));
     }
     let mut text = Vec::new();
     TextReader::new(&bytes[..])?.read_to_end(&mut text)?;
@@ -118,7 +118,7 @@ fn invalid(message: impl Into<String>) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::*;
 
     /// Returns one byte per read, like a slow pipe.
     struct Trickle<'a>(&'a [u8]);

@@ -4,9 +4,9 @@ use std::str::FromStr;
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, civil};
-use tidelog_core::config::{DURATION_UNITS, parse_duration};
 use tidelog_types::Timestamp;
 
+use crate::{DURATION_UNITS, parse_duration};
 use super::epoch;
 
 /// The start of the year 0, in Unix milliseconds.

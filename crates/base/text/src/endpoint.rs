@@ -108,7 +108,7 @@ impl From<Endpoint> for ListenerId {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::*;
 
     #[test]
     fn a_listener_name_parses_back() {

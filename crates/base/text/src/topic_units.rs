@@ -1,6 +1,6 @@
 //! Converts topic config values with units to the plain numbers that brokers accept.
 
-use super::{parse_duration, parse_size};
+use crate::{parse_duration, parse_size};
 
 /// Converts `7d` to 604800000 if the key ends in `.ms`, and `64MiB` to 67108864 if it ends in
 /// `.bytes`. Any other value is returned unchanged, for the broker to validate.
