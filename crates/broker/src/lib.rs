@@ -38,8 +38,6 @@ mod registry;
 mod sqs;
 
 pub use broker::{Broker, Builder, ListenerAddress};
-#[doc(hidden)]
-pub use tidelog_core::admin::ConfigSpec;
 #[cfg(tidelog_faults)]
 pub use tidelog_core::faults;
 pub use tidelog_core::{

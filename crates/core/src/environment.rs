@@ -1,8 +1,6 @@
 //! The broker's external dependencies, which the simulator and tests can replace.
 
-use std::fmt;
-use std::io;
-
+use std::{fmt, io};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,9 +8,8 @@ use tidelog_log::Histogram;
 use tidelog_log::disk::{BoundedDisk, Disk, OsDisk, TimedDisk, page_cache_id};
 use tidelog_log::flusher::ThreadFlusher;
 use tidelog_raft::{SystemClock, TcpConnector, ThreadExecutor};
-use tidelog_state::metadata::Software;
+use tidelog_metadata::Software;
 use tidelog_types::FeatureLevels;
-
 use uuid::Uuid;
 
 use crate::config::Config;

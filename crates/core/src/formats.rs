@@ -1,7 +1,8 @@
 //! Which version of each format this build reads and writes.
 
 use tidelog_log::formats;
-use tidelog_state::{group, metadata, partition};
+use tidelog_state::{group, partition};
+use tidelog_metadata;
 
 use crate::identity;
 

@@ -132,11 +132,16 @@ mod tls;
 mod topics;
 mod transactions;
 
+pub use tidelog_text::{Endpoint, ListenerId};
+pub use tidelog_proto::v1::Error;
+pub use tidelog_raft::{BoxedIo, REPLICA_CLOSED};
+pub use tidelog_metadata::Software;
+pub use tidelog_state::partition::FirstSequence;
+
 pub use bootstrap::DataDir;
 pub use cluster::log_names::WithTopicNames;
 pub use config::Config;
 pub use counters::GaugeGuard;
-pub use tidelog_text::{Endpoint, ListenerId};
 pub use environment::{Environment, LogFilter, software};
 pub use fetch::lookup::{Found, Lookup};
 pub use fetch::reader::{Fetched, READ_BYTES_MIN, Reader, Start};
@@ -156,23 +161,14 @@ pub use network::{BoundNetwork, Listener, Network, TcpNetwork};
 pub use partition::{Ack, AppendError, RecordError};
 pub use produce::{Appender, InTransaction};
 pub use request::{PartitionRef, invalid, isolation, size, time};
-pub use security::Probation;
+pub use security::{Probation, Authenticator, ScramExchange, Transport};
 pub use security::calls::PasswordChange;
-pub use security::{Authenticator, ScramExchange, Transport};
 pub use session::Session;
-pub use startup_error::FormationError;
-pub use startup_error::{RunError, StartError};
+pub use startup_error::{FormationError, RunError, StartError};
 pub use tasks::report_panics;
-pub use tidelog_proto::v1::Error;
-pub use tidelog_raft::{BoxedIo, REPLICA_CLOSED};
-pub use tidelog_state::metadata::Software;
 pub use tiering::probe_remote;
 pub use tls::{Negotiated, PeerCertificate, Tls, TlsListener};
-pub use topics::metadata::layout::{
-    BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef,
-};
+pub use topics::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};
 pub use transactions::coordinator::Enlistment;
 pub use transactions::kafka::TransactionRef;
-
 pub use self::core::Core;
-pub use tidelog_state::partition::FirstSequence;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_proto::v1;
-use tidelog_state::metadata::{Command, Machine, MoveReport};
+use tidelog_metadata::{Command, Machine, MoveReport};
 use tidelog_types::Timestamp;
 use tidelog_types::inventory::Path;
 use tokio::time::Instant;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId};
-use tidelog_types::{GroupName, InvalidGroupText};
+use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, GroupName, InvalidGroupText};
 use tokio::time::Instant;
 
 use crate::{Error, limits};

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tidelog_state::metadata::AclTable;
+use tidelog_metadata::AclTable;
 use tidelog_state::queue::Delegator;
 use tidelog_types::{RaftGroupId, AUDIT_TOPIC, ErrorCode};
 use tokio::time::Instant;

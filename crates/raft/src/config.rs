@@ -11,10 +11,10 @@ use openraft::impls::{self, leader_id_std};
 use openraft::{EntryPayload, Membership, OptionalSend, RaftTypeConfig, SnapshotPolicy};
 use smallvec::SmallVec;
 use tidelog_log as log;
-use tidelog_state::{group, metadata, partition, transaction};
+use tidelog_state::{group, partition, transaction};
+use tidelog_metadata;
 use tidelog_types::batch::Info;
-use tidelog_types::canary;
-use tidelog_types::{LogIndex, LogPosition, NodeId, Offset, Term, Timestamp};
+use tidelog_types::{canary, LogIndex, LogPosition, NodeId, Offset, Term, Timestamp};
 
 use crate::runtime::Runtime;
 

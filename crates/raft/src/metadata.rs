@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidelog_state::metadata::{Command, Machine, Outcome as Changed};
+use tidelog_metadata::{Command, Machine, Outcome as Changed};
 use tidelog_types::opaque::Opaque;
 use tokio::sync::watch;
 

@@ -4,6 +4,7 @@
 ///
 /// A new field fails to compile here. Give it a kind only if every path treats it as the inventory says for
 /// that kind, and otherwise add a kind.
+#[macro_export]
 macro_rules! inventory {
     ($type:ident { $($kind:ident: $($field:ident),+;)* } $(nested: $($nested:ident),+)?) => {
         const _: fn(&$type) = |$type { $($($field: _,)+)* $($($nested: _,)+)? }| {

@@ -50,16 +50,18 @@
 //! pin the encodings. The text of a rejection is not part of the state and can change freely.
 
 #[macro_use]
-mod codec;
+pub mod codec;
 #[macro_use]
 mod inventory;
 
 pub mod archive;
+mod cluster;
 pub mod group;
-pub mod metadata;
 pub mod partition;
 pub mod queue;
+mod rejection;
 pub mod transaction;
 
-pub use codec::DecodeError;
-pub use codec::TaggedLayout;
+pub use cluster::{ClusterId, PARTITIONS_MAX, TOPICS_MAX};
+pub use codec::{DecodeError, TaggedLayout};
+pub use rejection::Rejection;

@@ -4,17 +4,9 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use tidelog_state::group;
-use tidelog_state::metadata::{
-    self, Address, BrokerSpec, ClusterId, ConfigChange, ConfigScope, LeaderReport, MembersReport,
-    PartitionMove, Rejection, Software,
-};
-use tidelog_state::{DecodeError, TaggedLayout, partition};
-use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, GroupName, Incarnation, LogIndex,
-    LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId,
-    Term, Timestamp, TopicId, TopicName,
-};
+use tidelog_state::{group, ClusterId, Rejection, DecodeError, TaggedLayout, partition};
+use tidelog_metadata::{self, Address, BrokerSpec, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove, Software};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, GroupName, Incarnation, LogIndex, LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId, Term, Timestamp, TopicId, TopicName};
 
 use crate::golden::{check, from_hex, hex};
 use crate::model::batch_info;

@@ -1,6 +1,6 @@
 //! Which topics are known to have each key in its partition, and which changes they refuse.
 
-use tidelog_state::metadata::{Command, ConfigChange, ConfigScope, Machine};
+use tidelog_metadata::{Command, ConfigChange, ConfigScope, Machine};
 use tidelog_types::partitioner::KeyHash;
 use tidelog_types::{ErrorCode, FeatureLevel};
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_state::metadata::{BrokerSpec, ClusterId, Command, ConfigChange, ConfigScope, Machine};
+use tidelog_metadata::{BrokerSpec, Command, ConfigChange, ConfigScope, Machine};
+use tidelog_state::ClusterId;
 use tidelog_types::{BrokerId, FeatureLevel, Incarnation, LogPosition, NodeId, Timestamp, TopicId};
 
 use crate::dice::{Dice, seeds};

@@ -4,15 +4,9 @@
 
 use std::fmt::Write as _;
 
-use tidelog_state::metadata::{
-    Address, BrokerSpec, Change, ClusterId, Command, ConfigChange, ConfigScope, LeaderReport,
-    Machine, MembersReport, Outcome, PartitionMove, Reply, Software, TopicState, decode_reply,
-    encode_reply,
-};
-use tidelog_types::{
-    BrokerId, FeatureLevel, FeatureLevels, Incarnation, LogIndex, LogPosition, NodeId, PartitionId,
-    RaftGroupId, Term, Timestamp, TopicId,
-};
+use tidelog_metadata::{Address, BrokerSpec, Change, Command, ConfigChange, ConfigScope, LeaderReport, Machine, MembersReport, Outcome, PartitionMove, Reply, Software, TopicState, decode_reply, encode_reply};
+use tidelog_state::ClusterId;
+use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels, Incarnation, LogIndex, LogPosition, NodeId, PartitionId, RaftGroupId, Term, Timestamp, TopicId};
 
 use crate::golden::{arg, run_all, text_arg};
 
@@ -32,7 +26,7 @@ fn run(machine: &mut Machine, words: &[&str]) -> String {
         }
         "hosted" => {
             let hosted = machine.hosted_by(BrokerId(words[1].parse().unwrap()));
-            let line = |(group, partition): (RaftGroupId, &tidelog_state::metadata::Partition)| {
+            let line = |(group, partition): (RaftGroupId, &tidelog_metadata::Partition)| {
                 let nodes = machine.target_nodes(partition);
                 format!("{} on {}", show_group(machine, group), show_nodes(&nodes))
             };
@@ -304,7 +298,7 @@ fn show_topic(machine: &Machine, id: TopicId) -> String {
     text
 }
 
-fn show_config(entry: &tidelog_state::metadata::ConfigEntry) -> String {
+fn show_config(entry: &tidelog_metadata::ConfigEntry) -> String {
     format!("{}={} ({:?})", entry.key, entry.value, entry.source)
 }
 

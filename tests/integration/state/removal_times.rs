@@ -1,6 +1,7 @@
 //! The time of a broker's removal, which revokes its TLS certificates.
 
-use tidelog_state::metadata::{BrokerSpec, ClusterId, Command, Machine, Software};
+use tidelog_metadata::{BrokerSpec, Command, Machine, Software};
+use tidelog_state::ClusterId;
 use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp};
 
 use crate::bytes::survives_corruption;

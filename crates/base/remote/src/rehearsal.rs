@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_state::metadata::ClusterId;
+use tidelog_state::ClusterId;
 
 use crate::{Error, Listing, Store};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tidelog_state::metadata::{Machine, Partition, ScopedConfig};
+use tidelog_metadata::{Machine, Partition, ScopedConfig};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, ErrorCode, TopicId};
 use tokio::time::timeout_at;

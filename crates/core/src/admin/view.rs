@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_state::metadata::{Machine, Partition, REPLICATION_FACTOR_DEFAULT_MAX, ScopedConfig};
+use tidelog_metadata::{Machine, Partition, REPLICATION_FACTOR_DEFAULT_MAX, ScopedConfig};
 use tidelog_types::{BrokerId, ErrorCode, PartitionId, RaftGroupId, plural};
 use tracing::debug;
 

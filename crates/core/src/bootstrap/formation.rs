@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tidelog_raft::PeerIdentity;
-use tidelog_state::metadata::ClusterId;
+use tidelog_state::ClusterId;
 use tidelog_types::NodeId;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tidelog_proto::v1;
 use tidelog_raft::{Introduce, PeerIdentity};
-use tidelog_state::metadata::{Machine, check_levels};
+use tidelog_metadata::{Machine, check_levels};
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{BrokerId, FeatureLevels, NodeId, canary};
 use tokio::sync::watch;

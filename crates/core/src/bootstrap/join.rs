@@ -16,10 +16,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_state::metadata::{Command, Outcome, decode_reply};
+use tidelog_metadata::{Command, Outcome, decode_reply};
 use tidelog_types::{BrokerId, ErrorCode, NodeId};
 use tokio::time::sleep;
 use tracing::{debug, info};
+use tidelog_proto::v1::CommandRequest;
 
 use super::contacts::{self, Response, Responses};
 use super::decision::{Decision, wiped_from};
@@ -31,7 +32,6 @@ use crate::cluster::forward::ForwardError;
 use crate::config::Config;
 use crate::environment::Environment;
 use crate::identity::Identity;
-use tidelog_proto::v1::CommandRequest;
 
 /// The timeout for a metadata command that a joining broker sends to the controller through one of
 /// the brokers in `seeds`.

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_state::metadata::{Address, Broker, BrokerSpec, ClusterId, Command, Machine, Software, check_levels};
+use tidelog_metadata::{Address, Broker, BrokerSpec, Command, Machine, Software, check_levels};
+use tidelog_state::ClusterId;
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevels, Incarnation, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};

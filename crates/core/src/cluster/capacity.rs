@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1::{DescribeReplicasRequest, DescribeReplicasResponse, HostedReplica};
-use tidelog_state::metadata::plan::{Facts, Mark};
-use tidelog_state::metadata::{Broker, Machine, REPLICATION_FACTOR_DEFAULT_MAX};
+use tidelog_metadata::plan::{Facts, Mark};
+use tidelog_metadata::{Broker, Machine, REPLICATION_FACTOR_DEFAULT_MAX};
 use tidelog_types::{BrokerId, DiskUsage, PartitionId, RaftGroupId};
 
 use super::Cluster;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::BrokerId;
 use tokio::time::Instant;
 

@@ -3,11 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, RwLock};
 
-use tidelog_raft::{
-    Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role,
-    Target, Throttle, TransferError,
-};
-use tidelog_state::metadata::ContentRules;
+use tidelog_raft::{Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role, Target, Throttle, TransferError};
+use tidelog_metadata::ContentRules;
 use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, PartitionId, RaftGroupId, Term, TopicId, TopicName};

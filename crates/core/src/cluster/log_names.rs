@@ -14,7 +14,7 @@ use std::io::{self, Write};
 use std::sync::{Arc, LazyLock, RwLock};
 
 use regex_lite::{Captures, Regex};
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::RaftGroupId;
 use tidelog_types::sync::RwLockExt;
 

@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
-use tidelog_state::metadata::{Address, Broker, Machine, Software};
+use tidelog_metadata::{Address, Broker, Machine, Software};
 use tidelog_state::partition::CompactionPolicy;
 use tidelog_types::opaque::Opaque;
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, NodeId, Offset, PartitionId, RaftGroupId, TopicId, plural};

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tidelog_proto::v1::Error;
-use tidelog_state::metadata::{Command, Outcome};
+use tidelog_metadata::{Command, Outcome};
 use tidelog_types::ProducerId;
 use tokio::sync::Mutex;
 use tokio::time::Instant;

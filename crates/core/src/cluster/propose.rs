@@ -6,12 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use tidelog_proto::v1::{CommandRequest, CommandResponse, Error};
-use tidelog_raft::Progress;
-use tidelog_raft::{CommandError, Metadata};
-use tidelog_state::metadata::encode_reply;
-use tidelog_state::metadata::{Command, Outcome, Rejection, decode_reply};
-use tidelog_types::RaftGroupId;
-use tidelog_types::{ErrorCode, LogIndex};
+use tidelog_raft::{Progress, CommandError, Metadata};
+use tidelog_metadata::{encode_reply, Command, Outcome, decode_reply};
+use tidelog_state::Rejection;
+use tidelog_types::{RaftGroupId, ErrorCode, LogIndex};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_state::metadata::{Machine, Partition};
+use tidelog_metadata::{Machine, Partition};
 use tidelog_types::{BrokerId, RaftGroupId};
 
 use super::Cluster;

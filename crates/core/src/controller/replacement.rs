@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tidelog_proto::v1::{CommandRequest, Error, RequestReplacementRequest, RequestReplacementResponse};
-use tidelog_state::metadata::{Broker, Command, Machine};
+use tidelog_metadata::{Broker, Command, Machine};
 use tidelog_types::{BrokerId, ErrorCode, Incarnation, LogIndex, NodeId, RaftGroupId};
 use tokio::sync::{Mutex, broadcast};
 use tokio::time::{Instant, timeout};

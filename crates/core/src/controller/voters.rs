@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
-use tidelog_state::metadata::{BalancerMode, Machine};
+use tidelog_metadata::{BalancerMode, Machine};
 use tidelog_types::NodeId;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
@@ -103,7 +103,7 @@ fn candidates(core: &Core, cluster: &Cluster, machine: &Machine) -> Vec<Candidat
     let lost = cluster.down_brokers.borrow().as_ref().map(|down| policy.lost(machine, down));
     let lost = lost.filter(|_| policy.mode == BalancerMode::On).unwrap_or_default();
     let live = cluster.node.live();
-    let candidate = |broker: &tidelog_state::metadata::Broker| Candidate {
+    let candidate = |broker: &tidelog_metadata::Broker| Candidate {
         node: broker.node(),
         rack: broker.rack.clone(),
         is_registered: !broker.addresses.is_empty(),

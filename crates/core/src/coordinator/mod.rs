@@ -5,8 +5,6 @@
 
 pub(crate) mod resolve;
 
-pub(crate) use resolve::{check_pattern, compile as compile_pattern, resolve};
-
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,21 +12,18 @@ use std::time::Duration;
 use tidelog_proto::v1::Error;
 use tidelog_raft::{CommandError, Coordinator, Leadership};
 use tidelog_state::group::{self, KafkaCommand, Outcome};
-use tidelog_state::metadata::{Command, Machine};
-use tidelog_types::BrokerId;
-use tidelog_types::{
-    CONSUMER_GROUPS_TOPIC, ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId,
-};
+use tidelog_metadata::{Command, Machine};
+use tidelog_types::{BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
+use tidelog_types::partitioner::partition_for_key;
 
+pub(crate) use resolve::{check_pattern, compile as compile_pattern, resolve};
 use crate::cluster::Cluster;
-use crate::cluster::hosted::ReplicaState;
-use crate::cluster::hosted::can_serve;
+use crate::cluster::hosted::{ReplicaState, can_serve};
 use crate::cluster::route::{Policy, Repeat};
 use crate::core::Core;
 use crate::{Limit, Session, limits};
-use tidelog_types::partitioner::partition_for_key;
 
 /// A coordinator that this broker leads and is ready to serve.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regex_lite::{Regex, RegexBuilder};
 use tidelog_proto::v1::Error;
 use tidelog_state::group::Topics;
-use tidelog_state::metadata::{Machine, Topic};
+use tidelog_metadata::{Machine, Topic};
 use tidelog_types::{ErrorCode, TopicName};
 
 use crate::limits;

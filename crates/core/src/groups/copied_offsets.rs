@@ -4,9 +4,8 @@
 //! members, and never lowers or deletes an offset that a client has committed on the copy.
 
 use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse, Error};
-
 use tidelog_state::group::{Command, Committed, Group, KafkaCommand, OffsetChange, Outcome};
-use tidelog_state::metadata::{Machine, Section};
+use tidelog_metadata::{Machine, Section};
 use tidelog_types::{GroupName, Offset, TopicId};
 
 use super::command_error;

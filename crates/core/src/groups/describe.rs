@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::{TryFutureExt, join_all};
 use tidelog_proto::v1::{DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse, Error, GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest, ListGroupsResponse};
 use tidelog_state::group::{ClassicGroup, ClassicMember, Command, Group, Member, State, consumer_protocol};
-use tidelog_state::metadata::PARTITIONS_MAX;
+use tidelog_state::PARTITIONS_MAX;
 use tidelog_types::{BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName};
 use tokio::time::Instant;
 use tracing::info;

@@ -35,18 +35,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_raft::Partition;
-use tidelog_state::metadata::{Machine, TopicState};
+use tidelog_metadata::{Machine, TopicState};
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::keys::{IndexKey, KeyRow};
-use self::rows::Position;
 pub(crate) use self::rows::Rows;
 pub(crate) use self::step::ids_in;
-use self::store::Store;
 pub(crate) use self::sweep::Removed;
+use self::rows::Position;
+use self::store::Store;
 use crate::cluster::Cluster;
 use crate::partition::LogReader;
 use crate::tasks::Mailboxes;

@@ -2,7 +2,7 @@
 //! that they follow.
 
 use tidelog_proto::v1::survey_keys_request::Counted;
-use tidelog_state::metadata::{Command, ConfigChange, ConfigScope, Machine, Topic};
+use tidelog_metadata::{Command, ConfigChange, ConfigScope, Machine, Topic};
 use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1::survey_keys_request::Counted;
-use tidelog_state::metadata::{Command, Machine, Topic};
+use tidelog_metadata::{Command, Machine, Topic};
 use tidelog_types::partitioner::KeyHash;
 use tidelog_types::{PartitionId, RaftGroupId};
 use tokio::time::{Instant, sleep};

@@ -28,15 +28,14 @@ mod review;
 mod survey;
 mod tombstones;
 
-use tidelog_state::metadata::Topic;
+use tidelog_metadata::Topic;
 use tidelog_types::RaftGroupId;
 
 pub(crate) use self::adoption::{adopt_hash_for_index, enforce_key_hash};
 pub(crate) use self::confirmation::confirm_in_background;
 pub(crate) use self::review::review_stored_topics;
 pub(crate) use self::survey::survey_keys;
-pub(crate) use self::tombstones::first_unstored;
-pub(crate) use self::tombstones::validate_tombstones;
+pub(crate) use self::tombstones::{first_unstored, validate_tombstones};
 use crate::tasks::{Mailboxes, Tasks};
 
 /// A broker's tasks that check where keys are stored.

@@ -3,7 +3,7 @@
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_proto::v1::survey_keys_request::Counted;
-use tidelog_state::metadata::{Machine, Topic};
+use tidelog_metadata::{Machine, Topic};
 use tidelog_types::TopicId;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use prost::Message;
 use tidelog_proto::v1::condition::Test;
 use tidelog_proto::v1::{KeyAppendRecord, KeyAppendRequest, KeyAppendResponse, Record};
-use tidelog_state::metadata::KeyConfig;
+use tidelog_metadata::KeyConfig;
 use tidelog_types::key::{CONDITIONS_MAX, VERSION_MAX};
 use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::user::QuotaKey;
@@ -16,12 +16,11 @@ use super::quoted;
 use super::route::Call;
 use crate::auth::Operation;
 use crate::cluster::route::Repeat;
-use crate::gate;
+use crate::{gate, Error, Limit, Session, invalid, limits, partition};
 use crate::key_placement::first_unstored;
 use crate::partition::{Need, serving};
 use crate::request::at_most;
 use crate::schemas::validation;
-use crate::{Error, Limit, Session, invalid, limits, partition};
 
 pub(crate) async fn append(
     session: &Session,

@@ -4,7 +4,7 @@
 //! instead of guessing.
 
 use tidelog_proto::v1::KeyRecord;
-use tidelog_state::metadata::Topic;
+use tidelog_metadata::Topic;
 use tidelog_types::partitioner::KeyHash;
 
 use super::quoted;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_state::metadata::{KeyConfig, Machine, Topic};
+use tidelog_metadata::{KeyConfig, Machine, Topic};
 use tidelog_types::{ErrorCode, PartitionId, RaftGroupId, TopicId};
 use tokio::time::Instant;
 

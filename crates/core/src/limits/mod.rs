@@ -15,17 +15,14 @@ mod reference;
 
 use std::time::Duration;
 
+pub use tidelog_types::batch::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
+
 pub use backoff::Backoff;
 pub use capacity::Limit;
 pub use log::LimitLog;
-pub use memory::{
-    MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
-    open_files_max, total_memory_bytes_max, validations_max,
-};
-pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes, decompression_budget};
+pub use memory::{MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max, open_files_max, total_memory_bytes_max, validations_max};
 pub use reference::reference;
-
-pub use tidelog_types::batch::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
+pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes, decompression_budget};
 
 /// The largest gRPC request or response in bytes: one batch plus its envelope.
 pub const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
@@ -197,7 +194,7 @@ pub const MIRROR_SOURCE_BROKERS_MAX: usize = 500;
 pub const MIRROR_GAP_MAX: u64 = 1_000_000_000_000;
 
 /// The longest rack name.
-pub const RACK_BYTES_MAX: usize = tidelog_state::metadata::RACK_BYTES_MAX;
+pub const RACK_BYTES_MAX: usize = tidelog_metadata::RACK_BYTES_MAX;
 
 /// The most partitions in one `TransferLeader` or `DescribePartitionRaft` request.
 pub const ADMIN_PARTITIONS_MAX: usize = 1_000;

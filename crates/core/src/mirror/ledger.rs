@@ -1,6 +1,6 @@
 //! Changes a mirror's [`Ledger`] in the metadata.
 
-use tidelog_state::metadata::{Ledger, MirrorChange, Section};
+use tidelog_metadata::{Ledger, MirrorChange, Section};
 
 use super::link::change;
 use crate::Error;

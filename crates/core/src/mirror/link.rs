@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tidelog_kafka_wire::Call;
 use tidelog_proto::v1::{ExportToMirrorRequest, ExportToMirrorResponse};
-use tidelog_state::metadata::{Command, Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section};
+use tidelog_metadata::{Command, Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicId};
 use tokio::time::Instant;

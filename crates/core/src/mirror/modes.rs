@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 use tidelog_raft::Partition;
-use tidelog_state::metadata::TopicMode;
+use tidelog_metadata::TopicMode;
 use tidelog_state::partition::ModeCommand;
 use tidelog_types::sync::MutexExt;
 use tokio::time::timeout;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tidelog_proto::v1::MirrorOmission;
-use tidelog_state::metadata::{Ledger, MirrorSettings, Section};
+use tidelog_metadata::{Ledger, MirrorSettings, Section};
 use tidelog_types::ErrorCode;
 use tidelog_types::inventory::{Kind, Path};
 

@@ -11,7 +11,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use tidelog_proto::v1::MirrorTopic;
 use tidelog_raft::Partition;
-use tidelog_state::metadata::{Ledger, Machine, Section, TopicState};
+use tidelog_metadata::{Ledger, Machine, Section, TopicState};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::batch::{self, Batch, BatchError, SharedBatch};
 use tidelog_types::sync::MutexExt;

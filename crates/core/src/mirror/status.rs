@@ -5,7 +5,7 @@ use std::time::Duration;
 use prost::Message;
 use tidelog_proto::v1::{self, MirrorPartition, MirrorTopic, ReportMirrorRequest};
 use tidelog_raft::Partition;
-use tidelog_state::metadata::{Machine, Topic};
+use tidelog_metadata::{Machine, Topic};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId};

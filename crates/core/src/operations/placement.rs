@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_state::metadata::{Broker, Machine};
+use tidelog_metadata::{Broker, Machine};
 use tidelog_types::{RaftGroupId, TopicId};
 use tidelog_text::ListenerId;
 

@@ -15,7 +15,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use tidelog_state::metadata::{Broker, Command, Machine};
+use tidelog_metadata::{Broker, Command, Machine};
 use tidelog_types::{BrokerId, FeatureLevel};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};

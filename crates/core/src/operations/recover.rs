@@ -10,14 +10,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use futures_util::future::join_all;
-use futures_util::stream;
-use tidelog_proto::v1::{
-    Error, RecoveredGroup, TopicPartition, UnsafeRecoverRequest, UnsafeRecoverResponse,
-};
+use tidelog_proto::v1::{Error, RecoveredGroup, TopicPartition, UnsafeRecoverRequest, UnsafeRecoverResponse};
 use tidelog_raft::{LogStatus, RecoverError};
-use tidelog_state::metadata::{Command, Machine, MembersReport};
+use tidelog_metadata::{Command, Machine, MembersReport};
 use tidelog_types::{BrokerId, LogPosition, NodeId, RaftGroupId, Term};
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};

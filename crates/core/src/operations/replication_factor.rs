@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tidelog_proto::v1::{SetReplicationFactorRequest, SetReplicationFactorResponse};
-use tidelog_state::metadata::plan::plan_replication_factor;
+use tidelog_metadata::plan::plan_replication_factor;
 use tidelog_types::ErrorCode;
 use tracing::info;
 

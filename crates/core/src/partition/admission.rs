@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
-use tidelog_state::metadata::ContentRules;
+use tidelog_metadata::ContentRules;
 use tidelog_state::partition::{FirstSequence, RESTORE_REVISION};
 use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Invalid, Rules};
 use tidelog_types::partitioner::KeyPlacement;

@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use tidelog_proto::v1::Error;
-use tidelog_raft::ProposeError;
-use tidelog_raft::ReadError;
-use tidelog_state::metadata::Machine;
+use tidelog_raft::{ProposeError, ReadError};
+use tidelog_metadata::Machine;
 use tidelog_types::batch::{BatchError, Info};
 use tidelog_types::{ErrorCode, PartitionId, RaftGroupId, TopicId};
 
 use crate::cluster::hosted::Replica;
 use crate::cluster::{Cluster, rejected};
-use crate::limits;
+use crate::{limits, Core, Limit};
 use crate::request::topic_name;
-use crate::{Core, Limit};
 
 /// The retry delay suggested to the producer when the leader is briefly unable to append.
 const LEADER_BUSY: Duration = Duration::from_millis(10);

@@ -1,7 +1,7 @@
 //! Finds the replica in a consumer's rack (KIP-392).
 
 use tidelog_raft::Partition;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::{BrokerId, NodeId, Offset, RaftGroupId};
 use tidelog_text::ListenerId;
 

@@ -1,6 +1,6 @@
 //! Maps a key to its partition.
 
-use tidelog_state::metadata::Topic;
+use tidelog_metadata::Topic;
 use tidelog_types::PartitionId;
 use tidelog_types::key::before_delimiter;
 use tidelog_types::partitioner::KeyPlacement;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_proto::v1::PreviewChangesRequest;
-use tidelog_state::metadata::{Machine, SecurityChange};
+use tidelog_metadata::{Machine, SecurityChange};
 use tidelog_state::queue::Delegator;
 
 use super::Finding;

@@ -13,9 +13,8 @@ pub(crate) mod topics;
 use std::collections::BTreeSet;
 
 use tidelog_proto::v1::{ChangeRisk, ConfigValue, PreviewChangesRequest, PreviewChangesResponse};
-use tidelog_state::metadata::{
-    Command, ConfigChange, ConfigScope, Machine, QUEUES_MAX, TOPICS_MAX,
-};
+use tidelog_metadata::{Command, ConfigChange, ConfigScope, Machine, QUEUES_MAX};
+use tidelog_state::TOPICS_MAX;
 use tidelog_types::plural;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_proto::v1::ConfigureQueueRequest;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_state::queue::DeathReason;
 use tidelog_types::TopicId;
 use tidelog_text::format_millis;

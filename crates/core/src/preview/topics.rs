@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidelog_state::metadata::{ConfigScope, Machine, TierMode, Topic, TopicConfig};
+use tidelog_metadata::{ConfigScope, Machine, TierMode, Topic, TopicConfig};
 use tidelog_state::partition::WriteMode;
 use tidelog_text::format_millis;
 

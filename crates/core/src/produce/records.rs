@@ -6,10 +6,8 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use prost::Message;
 use tidelog_proto::v1::produce_records_result::Result as Written;
-use tidelog_proto::v1::{
-    Error, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult, Record,
-};
-use tidelog_state::metadata::Topic;
+use tidelog_proto::v1::{Error, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult, Record};
+use tidelog_metadata::Topic;
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::Codec;
 use tidelog_types::user::QuotaKey;

@@ -36,29 +36,23 @@ pub(crate) mod rights;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-pub use tidelog_state::metadata::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch};
-pub use tidelog_state::queue::{
-    Action, DeadLetterTarget, Overflow, QualifiedName, Queue, QueueId, QueueSettings,
-    SettleOutcome, Start,
-};
+pub use tidelog_metadata::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch};
+pub use tidelog_state::queue::{Action, DeadLetterTarget, Overflow, QualifiedName, Queue, QueueId, QueueSettings, SettleOutcome, Start};
 use tidelog_types::queue::DropReason;
 use tidelog_types::{ErrorCode, RaftGroupId};
 
-pub use self::calls::{
-    Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
-    RedriveLimit, Redriven, Routes, share_groups,
-};
+pub use self::calls::{Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues, RedriveLimit, Redriven, Routes, share_groups};
 pub use self::headers::{CC, Death, EXCHANGE, deaths, is_made_up};
-pub(crate) use self::headers::{digest, made_up_id, without_dead_letter_headers};
-pub(crate) use self::names::{exchange_resource, group_name, topic_name};
-pub(crate) use self::owners::{OwnerGuard, delete_orphans};
 pub use self::redrive_sources::RedriveSources;
 pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};
 pub use self::relay::receive::ReceiveOptions;
+pub use crate::partition::headers::{ROUTING_KEY, header, set_header, text_header};
+pub(crate) use self::headers::{digest, made_up_id, without_dead_letter_headers};
+pub(crate) use self::names::{exchange_resource, group_name, topic_name};
+pub(crate) use self::owners::{OwnerGuard, delete_orphans};
 use crate::Error;
 use crate::counters::Counter;
-pub use crate::partition::headers::{ROUTING_KEY, header, set_header, text_header};
 use crate::tasks::Mailboxes;
 
 /// The queue state of one broker.

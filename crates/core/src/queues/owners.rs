@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_state::metadata::{Command, QueueChange};
+use tidelog_metadata::{Command, QueueChange};
 use tidelog_state::queue::Owner;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidelog_state::metadata::{Machine, QueueTables};
+use tidelog_metadata::{Machine, QueueTables};
 use tidelog_types::TopicId;
 
 use super::rights::named_queue;

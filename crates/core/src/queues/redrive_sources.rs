@@ -4,7 +4,7 @@
 //! SQS, it is checked when a queue gets its dead-letter queue, so earlier sources stay.
 
 use serde::Deserialize;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::ErrorCode;
 
 use super::{DeadLetterTarget, QualifiedName};

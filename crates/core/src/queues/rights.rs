@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use tidelog_state::metadata::{Machine, RouteRef, SecurityTables};
+use tidelog_metadata::{Machine, RouteRef, SecurityTables};
 use tidelog_state::queue::Delegator;
 use tidelog_types::user::{ANONYMOUS_USER, validate_user_name};
 

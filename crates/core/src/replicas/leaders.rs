@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Leadership, RaftStatus, Role};
-use tidelog_state::metadata::{Command, LeaderReport};
+use tidelog_metadata::{Command, LeaderReport};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::{mpsc, watch};

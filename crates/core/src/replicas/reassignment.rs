@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
-use tidelog_state::metadata::{Command, Machine, MembersReport};
+use tidelog_metadata::{Command, Machine, MembersReport};
 use tidelog_types::{Term, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 
-use tidelog_state::metadata::{Command, SchemaChange, SchemaTables, Setting};
+use tidelog_metadata::{Command, SchemaChange, SchemaTables, Setting};
 use tidelog_types::ErrorCode;
 use tidelog_types::schema::RegistryMode;
 use tokio::time::{Instant, timeout_at};

@@ -28,15 +28,15 @@ pub(crate) mod validation;
 use std::sync::Arc;
 
 pub use tidelog_schema::{DiffLine, Schema, diff};
-use tidelog_state::metadata::SchemaTables;
-pub use tidelog_state::metadata::{Setting, StoredReference, StoredSchema, SubjectSettings};
+pub use tidelog_metadata::{Setting, StoredReference, StoredSchema, SubjectSettings};
+use tidelog_metadata::SchemaTables;
 use tidelog_types::schema::{SUBJECT_BYTES_MAX, SchemaId};
 
 pub use self::error::{Problem, RegistryError};
-pub(crate) use self::parsed::ParsedSchemas;
 pub use self::read::Deleted;
 pub use self::register::Import;
 pub use self::rules::has_no_rules;
+pub(crate) use self::parsed::ParsedSchemas;
 use crate::Session;
 use crate::auth::{Operation, Resource};
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use ring::digest::{Context, SHA256};
 use tidelog_schema::{Dependency, Schema};
-use tidelog_state::metadata::{SchemaTables, StoredReference, StoredSchema};
+use tidelog_metadata::{SchemaTables, StoredReference, StoredSchema};
 use tidelog_types::schema::{SchemaFormat, SchemaId};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Semaphore;

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
-use tidelog_schema::Encoder;
-use tidelog_schema::Schema;
-use tidelog_state::metadata::{SchemaTables, StoredSchema, SubjectSettings};
+use tidelog_schema::{Encoder, Schema};
+use tidelog_metadata::{SchemaTables, StoredSchema, SubjectSettings};
 use tidelog_types::schema::{Compatibility, RecordPart, RegistryMode, SchemaId};
 
 use super::error::{subject_not_found, version_not_found};

@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use tidelog_proto::v1;
 use tidelog_schema::Schema;
-use tidelog_state::metadata::{
-    SCHEMA_NUMBER_MAX, SchemaChange, SchemaTables, StoredReference, StoredSchema,
-};
+use tidelog_metadata::{SCHEMA_NUMBER_MAX, SchemaChange, SchemaTables, StoredReference, StoredSchema};
 use tidelog_types::FeatureLevel;
 use tidelog_types::schema::{RegistryMode, SCHEMA_BYTES_MAX, SchemaFormat, SchemaId};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tidelog_schema::Schema;
-use tidelog_state::metadata::{ContentRules, SchemaTables, SchemaValidation};
+use tidelog_metadata::{ContentRules, SchemaTables, SchemaValidation};
 use tidelog_types::batch::{self, BatchError, Record};
 use tidelog_types::event::Envelope;
 use tidelog_types::schema::SchemaId;

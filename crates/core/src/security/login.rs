@@ -1,14 +1,12 @@
 //! A verified identity, and the credential that proved it.
 
-use std::sync::Arc;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use tidelog_auth::token::TokenHash;
-use tidelog_state::metadata::SecurityTables;
-use tidelog_types::GroupName;
+use tidelog_metadata::SecurityTables;
+use tidelog_types::{GroupName, ErrorCode, Timestamp};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::user::{ANONYMOUS_USER, ScramVerifier};
-use tidelog_types::{ErrorCode, Timestamp};
 use tokio::time::Instant;
 
 use super::quotas::Usage;

@@ -43,14 +43,12 @@ mod throttle;
 
 use std::sync::Arc;
 
-use tidelog_state::metadata::SecurityTables;
+use tidelog_metadata::SecurityTables;
 use tokio::sync::watch;
 
 use self::audit::Audit;
-pub use self::authenticator::{Authenticator, Probation, Transport};
 use self::denials::Denials;
 use self::oidc::Oidc;
-pub use self::passwords::ScramExchange;
 use self::quotas::Usages;
 use self::throttle::LoginThrottle;
 use crate::Core;
@@ -58,6 +56,8 @@ use crate::cluster::Cluster;
 use crate::config::AuthorizationMode;
 use crate::counters::{Counter, Gauge};
 use crate::tls::warnings::Warnings;
+pub use self::authenticator::{Authenticator, Probation, Transport};
+pub use self::passwords::ScramExchange;
 
 /// The security state of one broker.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use tidelog_state::metadata::{AclTable, Requester};
+use tidelog_metadata::{AclTable, Requester};
 use tidelog_types::AUDIT_TOPIC;
 use tidelog_types::acl::{Acl, AclOperation, CLUSTER_NAME, Permission, ResourceType};
 use tidelog_types::user::ADMIN_USER;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tidelog_state::metadata::SecurityTables;
+use tidelog_metadata::SecurityTables;
 use tokio::sync::watch;
 use tokio::time::timeout;
 

@@ -11,7 +11,7 @@ use tidelog_proto::v1::RecoverBlockRequest;
 use tidelog_raft::Role;
 use tidelog_remote::{Access, BLOCK_BYTES, Block};
 use tidelog_state::archive::Damage;
-use tidelog_state::metadata::TierMode;
+use tidelog_metadata::TierMode;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{BrokerId, ErrorCode, Offset};
 

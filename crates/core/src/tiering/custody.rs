@@ -1,6 +1,6 @@
 //! Proves that a broker sees its cluster's store, and that no other history of the cluster has used it.
 //!
-//! Brokers renew the cluster's [claim](tidelog_state::metadata::Claims) soon after each upload. So a copy of
+//! Brokers renew the cluster's [claim](tidelog_metadata::Claims) soon after each upload. So a copy of
 //! older disks finds a claim that its metadata lacks, and stops. If the copy is recent enough to make the
 //! next claim, the running brokers *contest* it with one that the copy lacks, and both sides stop.
 
@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_remote::Folder;
 use tidelog_state::archive::ObjectId;
-use tidelog_state::metadata::{Claims, Custody, TieringChange};
+use tidelog_metadata::{Claims, Custody, TieringChange};
 use tidelog_types::Term;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Semaphore;

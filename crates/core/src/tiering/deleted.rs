@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tidelog_remote::{Folder, ObjectKind};
-use tidelog_state::metadata::{DeletedTopic, Machine, TieringChange};
+use tidelog_metadata::{DeletedTopic, Machine, TieringChange};
 use tidelog_state::partition::CLOCK_STEP_MS_MAX;
 use tidelog_types::{PartitionId, Timestamp, TopicId};
 use tokio::time::{Instant, sleep};

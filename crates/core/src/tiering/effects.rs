@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_raft::Partition;
-use tidelog_state::metadata::{Machine, TierMode};
+use tidelog_metadata::{Machine, TierMode};
 use tidelog_state::queue::{DeadLetterTarget, Queue, Tables};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicId};

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tidelog_state::archive::{Archive, Row};
-use tidelog_state::metadata::{TierMode, TierPolicy};
+use tidelog_metadata::{TierMode, TierPolicy};
 use tidelog_types::{Offset, canary};
 use tokio::time::Instant;
 

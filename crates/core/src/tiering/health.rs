@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tidelog_raft::Partition;
-use tidelog_state::metadata::{Machine, TierMode};
+use tidelog_metadata::{Machine, TierMode};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{FeatureLevel, Offset, RaftGroupId};
 use tokio::time::Instant;

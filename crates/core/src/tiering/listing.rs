@@ -116,7 +116,7 @@ pub(super) async fn referenced(
 #[cfg(test)]
 mod tests {
     use tidelog_state::archive::{Extent, RowKind};
-    use tidelog_state::metadata::ClusterId;
+    use tidelog_state::ClusterId;
     use tidelog_types::TopicId;
 
     use super::*;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tidelog_proto::v1::RemotePartition;
 use tidelog_remote::Folder;
 use tidelog_state::archive::{RecoveryPoint, RecoveryPoints};
-use tidelog_state::metadata::TierMode;
+use tidelog_metadata::TierMode;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, Timestamp};
 use tokio::time::Instant;
 

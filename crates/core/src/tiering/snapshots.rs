@@ -11,7 +11,7 @@ use tidelog_raft::CommandError;
 use tidelog_remote::Folder;
 use tidelog_state::DecodeError;
 use tidelog_state::archive::ObjectId;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::{LogPosition, Term, Timestamp};
 use tokio::time::Instant;
 

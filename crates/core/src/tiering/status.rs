@@ -6,11 +6,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
-use tidelog_proto::v1::{
-    RemotePartition, RemoteReplica, ReportRemoteRequest, ReportRemoteResponse,
-};
+use tidelog_proto::v1::{RemotePartition, RemoteReplica, ReportRemoteRequest, ReportRemoteResponse};
 use tidelog_raft::Partition;
-use tidelog_state::metadata::{Machine, TierPolicy};
+use tidelog_metadata::{Machine, TierPolicy};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, LogIndex, PartitionId, RaftGroupId, TopicId};
 

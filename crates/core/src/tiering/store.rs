@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tidelog_remote::{Bucket, CloudStore, Folder, RehearsalStore};
 use tidelog_state::archive::ObjectId;
-use tidelog_state::metadata::{ClusterId, Command, TieringChange};
-
+use tidelog_state::ClusterId;
+use tidelog_metadata::{Command, TieringChange};
 use tidelog_types::{Term, TopicId};
 use tokio::time::Instant;
 

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join3};
 use tidelog_raft::{DiskSpace, Partition};
 use tidelog_remote::RemoteLog;
-use tidelog_state::metadata::TierPolicy;
+use tidelog_metadata::TierPolicy;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_tls::Certificate;
 use tokio::sync::watch;
 

@@ -4,10 +4,7 @@
 
 use std::sync::Arc;
 
-use tidelog_state::metadata::{
-    AssignmentTarget, Command, ConfigChange, ConfigScope, Machine, Outcome, ScopedConfig, Topic,
-    TopicState,
-};
+use tidelog_metadata::{AssignmentTarget, Command, ConfigChange, ConfigScope, Machine, Outcome, ScopedConfig, Topic, TopicState};
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{BrokerId, ErrorCode, TopicId};
 use tokio::sync::Semaphore;

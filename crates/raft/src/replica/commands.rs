@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use openraft::errors::{ClientWriteError, RaftError};
-use tidelog_state::metadata::Rejection;
+use tidelog_state::Rejection;
 use tidelog_types::{ErrorCode, NodeId};
 
 use super::{Rejected, Replica};

@@ -3,7 +3,7 @@
 use tidelog_types::{Term, TopicId};
 
 use super::Row;
-use crate::metadata::ClusterId;
+use crate::ClusterId;
 
 /// The topic that uploaded an object. A restored topic also uses the objects of its predecessors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

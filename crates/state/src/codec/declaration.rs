@@ -19,6 +19,7 @@
 /// | `check function` | The bytes are malformed unless this `fn(&mut Self) -> bool` returns true. |
 /// | `= constructor` | Builds a struct of another crate from its fields. |
 /// | `type T as U = to, from` | `T` is stored as a `U`. `from` returns `None` for an invalid value. |
+#[macro_export]
 macro_rules! stored {
     () => {};
     (struct $name:ident(_); $($rest:tt)*) => {
@@ -97,6 +98,7 @@ macro_rules! stored {
 }
 
 /// Gives a [`Stored`](super::Stored) type with only one legacy version its public methods.
+#[macro_export]
 macro_rules! encode_and_decode {
     ($name:ident, $what:literal) => {
         impl $name {
@@ -117,6 +119,8 @@ macro_rules! encode_and_decode {
     };
 }
 
+/// Implements [`Stored`](super::Stored) from the bodies of its two methods.
+#[macro_export]
 macro_rules! implement {
     ($name:ty, |$value:pat_param, $writer:ident| $write:block, |$reader:ident| $read:block) => {
         #[allow(unused_parens, reason = "a single field is read as a list of one")]
@@ -134,6 +138,7 @@ macro_rules! implement {
 }
 
 /// Writes or reads the fields of a struct or a variant, or lists them as a pattern or a value.
+#[macro_export]
 macro_rules! fields {
     (list [$($path:tt)+] $(($($item:ident),+))?) => { $($path)+ $(($($item),+))? };
     (list [$($path:tt)+] {
@@ -162,6 +167,8 @@ macro_rules! fields {
     };
 }
 
+/// Writes or reads one clause of [`fields!`].
+#[macro_export]
 macro_rules! field {
     (write $writer:ident [$($field:ident),+]) => { $writer$(.write($field))+; };
     (write $writer:ident [$($field:ident),+] as $layout:ident) => {

@@ -33,41 +33,43 @@
 mod declaration;
 mod error;
 mod reader;
+mod security;
 mod values;
 mod writer;
 
 use tidelog_types::FeatureLevel;
 
 pub use self::error::DecodeError;
-pub(crate) use self::reader::Reader;
-pub(crate) use self::values::{ByKey, Keyed, Timeout};
-pub(crate) use self::writer::Writer;
+pub use self::reader::Reader;
+pub use self::values::{ByKey, Keyed};
+pub use self::writer::Writer;
+pub(crate) use self::values::Timeout;
 
 /// The version of every format that has tagged fields. It is the feature level that introduced them,
 /// which is above all legacy versions.
-pub(crate) const TAGGED: u8 = 26;
+pub const TAGGED: u8 = 26;
 
 /// A type that is part of a command, a reply or a snapshot.
-pub(crate) trait Stored: Sized {
+pub trait Stored: Sized {
     fn write(&self, writer: &mut Writer);
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
 /// The highest feature level that the tagged fields of `value` need, and the name of such a field.
 /// `None` if a legacy version can hold the value.
-pub(crate) fn needed_level(value: &impl Stored) -> Option<(FeatureLevel, &'static str)> {
+pub fn needed_level(value: &impl Stored) -> Option<(FeatureLevel, &'static str)> {
     Writer::dry_run().write(value).needed_level()
 }
 
 /// Encodes `value` in the version `legacy`, unless it has a tagged field.
-pub(crate) fn encode(legacy: u8, value: &impl Stored) -> Vec<u8> {
+pub fn encode(legacy: u8, value: &impl Stored) -> Vec<u8> {
     let mut writer = Writer::new(needed_level(value).map_or(legacy, |_| TAGGED));
     writer.write(value);
     writer.finish()
 }
 
 /// Decodes a value that takes all of `bytes`. The arguments are those of [`Reader::legacy`].
-pub(crate) fn decode<T: Stored>(
+pub fn decode<T: Stored>(
     what: &'static str,
     legacy: u8,
     bytes: &[u8],
@@ -78,7 +80,7 @@ pub(crate) fn decode<T: Stored>(
     }
 }
 
-pub(crate) const fn is_ascending(tags: &[u8]) -> bool {
+pub const fn is_ascending(tags: &[u8]) -> bool {
     match tags {
         [first, second, ..] => *first < *second && is_ascending(tags.split_at(1).1),
         _ => true,

@@ -4,7 +4,7 @@ use super::{DecodeError, Stored, TAGGED};
 
 /// A decoding in progress.
 #[derive(Debug)]
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     what: &'static str,
     version: u8,
     rest: &'a [u8],
@@ -13,7 +13,7 @@ pub(crate) struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Reads the version byte and checks that it is in `1..=last`. `what` is the name that error
     /// messages use for the data being decoded, such as "metadata snapshot".
-    pub(crate) fn legacy(
+    pub fn legacy(
         what: &'static str,
         last: u8,
         bytes: &'a [u8],
@@ -34,16 +34,16 @@ impl<'a> Reader<'a> {
         Self { what, version: TAGGED, rest }
     }
 
-    pub(crate) const fn version(&self) -> u8 {
+    pub const fn version(&self) -> u8 {
         self.version
     }
 
-    pub(crate) const fn is_legacy(&self) -> bool {
+    pub const fn is_legacy(&self) -> bool {
         self.version < TAGGED
     }
 
     /// Reads one value, which must use up all the bytes.
-    pub(crate) fn read_all<T>(
+    pub fn read_all<T>(
         mut self,
         read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<T, DecodeError> {
@@ -51,12 +51,12 @@ impl<'a> Reader<'a> {
         self.require(self.rest.is_empty()).map(|()| value)
     }
 
-    pub(crate) fn read<T: Stored>(&mut self) -> Result<T, DecodeError> {
+    pub fn read<T: Stored>(&mut self) -> Result<T, DecodeError> {
         T::read(self)
     }
 
     /// Reads a value that must satisfy `check`, which may also fill in its derived fields.
-    pub(crate) fn read_if<T: Stored>(
+    pub fn read_if<T: Stored>(
         &mut self,
         check: impl FnOnce(&mut T) -> bool,
     ) -> Result<T, DecodeError> {
@@ -65,12 +65,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips the next byte if it is `tag`, and returns whether it did.
-    pub(crate) fn skip_tag(&mut self, tag: u8) -> bool {
+    pub fn skip_tag(&mut self, tag: u8) -> bool {
         self.rest.strip_prefix(&[tag]).map(|rest| self.rest = rest).is_some()
     }
 
     /// Reads a tagged field. It must not be stored at its default, which has only one encoding.
-    pub(crate) fn read_tagged<T: Stored + Default + PartialEq>(
+    pub fn read_tagged<T: Stored + Default + PartialEq>(
         &mut self,
         tag: u8,
     ) -> Result<T, DecodeError> {
@@ -81,35 +81,35 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the end of a struct's tagged fields.
-    pub(crate) fn end_tagged(&mut self) -> Result<(), DecodeError> {
+    pub fn end_tagged(&mut self) -> Result<(), DecodeError> {
         if self.is_legacy() || self.skip_tag(0) {
             return Ok(());
         }
         Err(DecodeError::UnknownField { what: self.what, tag: self.read()? })
     }
 
-    pub(crate) fn blob(&mut self) -> Result<&'a [u8], DecodeError> {
+    pub fn blob(&mut self) -> Result<&'a [u8], DecodeError> {
         let bytes: u32 = self.read()?;
         self.raw(bytes as usize)
     }
 
-    pub(crate) fn text(&mut self) -> Result<&'a str, DecodeError> {
+    pub fn text(&mut self) -> Result<&'a str, DecodeError> {
         std::str::from_utf8(self.blob()?).map_err(|_| self.malformed())
     }
 
     /// Reads a list whose items are strictly ascending by `is_before`.
-    pub(crate) fn ascending<T: Stored>(
+    pub fn ascending<T: Stored>(
         &mut self,
         is_before: impl Fn(&T, &T) -> bool,
     ) -> Result<Vec<T>, DecodeError> {
         self.read_if(|items: &mut Vec<T>| items.is_sorted_by(is_before))
     }
 
-    pub(crate) fn require(&self, is_valid: bool) -> Result<(), DecodeError> {
+    pub fn require(&self, is_valid: bool) -> Result<(), DecodeError> {
         if is_valid { Ok(()) } else { Err(self.malformed()) }
     }
 
-    pub(crate) const fn malformed(&self) -> DecodeError {
+    pub const fn malformed(&self) -> DecodeError {
         DecodeError::Malformed { what: self.what }
     }
 

@@ -135,7 +135,7 @@ impl Timeout {
 }
 
 /// A value that contains its key in a map.
-pub(crate) trait Keyed: Stored {
+pub trait Keyed: Stored {
     type Key: Ord;
 
     fn key(&self) -> Self::Key;
@@ -150,7 +150,7 @@ impl<T: Keyed> Keyed for Arc<T> {
 }
 
 /// A map of [`Keyed`] values as the list of those values.
-pub(crate) struct ByKey;
+pub struct ByKey;
 
 impl ByKey {
     pub(crate) fn write<'a, V: Keyed + 'a>(

@@ -6,7 +6,7 @@ use super::{Stored, TAGGED};
 
 /// An encoding in progress.
 #[derive(Debug)]
-pub(crate) struct Writer {
+pub struct Writer {
     version: u8,
     bytes: Vec<u8>,
     is_dry_run: bool,
@@ -15,7 +15,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Starts an encoding with the given format version.
-    pub(crate) fn new(version: u8) -> Self {
+    pub fn new(version: u8) -> Self {
         Self { version, bytes: vec![version], is_dry_run: false, needed_level: None }
     }
 
@@ -28,35 +28,35 @@ impl Writer {
         self.needed_level
     }
 
-    pub(crate) const fn version(&self) -> u8 {
+    pub const fn version(&self) -> u8 {
         self.version
     }
 
-    pub(crate) const fn is_legacy(&self) -> bool {
+    pub const fn is_legacy(&self) -> bool {
         self.version < TAGGED
     }
 
-    pub(crate) fn finish(self) -> Vec<u8> {
+    pub fn finish(self) -> Vec<u8> {
         self.bytes
     }
 
-    pub(crate) fn write(&mut self, value: &impl Stored) -> &mut Self {
+    pub fn write(&mut self, value: &impl Stored) -> &mut Self {
         value.write(self);
         self
     }
 
-    pub(crate) fn tag(&mut self, tag: u8) -> &mut Self {
+    pub fn tag(&mut self, tag: u8) -> &mut Self {
         self.write(&tag)
     }
 
     /// Notes that the field `name` has a value that needs `level`, and so the tagged version.
-    pub(crate) fn need(&mut self, level: FeatureLevel, name: &'static str) {
+    pub fn need(&mut self, level: FeatureLevel, name: &'static str) {
         assert!(!self.is_legacy(), "a legacy version would lose {name}");
         self.needed_level = self.needed_level.max(Some((level, name)));
     }
 
     /// Writes a tagged field, unless it is at its default.
-    pub(crate) fn tagged<T: Stored + Default + PartialEq>(
+    pub fn tagged<T: Stored + Default + PartialEq>(
         &mut self,
         (tag, name, level): (u8, &'static str, FeatureLevel),
         value: &T,
@@ -67,29 +67,29 @@ impl Writer {
         }
     }
 
-    pub(crate) fn end_tagged(&mut self) {
+    pub fn end_tagged(&mut self) {
         if !self.is_legacy() {
             self.tag(0);
         }
     }
 
-    pub(crate) fn blob(&mut self, value: &[u8]) {
+    pub fn blob(&mut self, value: &[u8]) {
         self.length(value.len());
         self.raw(value);
     }
 
-    pub(crate) fn option(&mut self, value: Option<&impl Stored>) {
+    pub fn option(&mut self, value: Option<&impl Stored>) {
         self.write(&value.is_some());
         value.into_iter().for_each(|value| value.write(self));
     }
 
-    pub(crate) fn list<'a, T: Stored + 'a>(&mut self, items: impl ExactSizeIterator<Item = &'a T>) {
+    pub fn list<'a, T: Stored + 'a>(&mut self, items: impl ExactSizeIterator<Item = &'a T>) {
         self.length(items.len());
         items.for_each(|item| item.write(self));
     }
 
     /// Writes a map, whose keys must be ascending.
-    pub(crate) fn map<'a, K: Stored + 'a, V: Stored + 'a>(
+    pub fn map<'a, K: Stored + 'a, V: Stored + 'a>(
         &mut self,
         entries: impl ExactSizeIterator<Item = (&'a K, &'a V)>,
     ) {
@@ -99,7 +99,7 @@ impl Writer {
         }
     }
 
-    pub(crate) fn length(&mut self, length: usize) {
+    pub fn length(&mut self, length: usize) {
         self.write(&u32::try_from(length).expect("list and text lengths fit in a u32"));
     }
 

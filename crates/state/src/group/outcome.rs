@@ -1,8 +1,7 @@
 //! The results of group commands.
 
 use super::Committed;
-
-pub use crate::metadata::Rejection;
+pub use crate::Rejection;
 
 /// The result of an accepted command. A member's assignment is not included: read it from the
 /// [`Machine`](super::Machine).

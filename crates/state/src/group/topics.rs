@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_types::{ErrorCode, TopicId, TopicName};
 
 use super::{Rejection, Subscription};
-use crate::metadata::{PARTITIONS_MAX, TOPICS_MAX};
+use crate::{PARTITIONS_MAX, TOPICS_MAX};
 
 /// The existing topics that a group's subscriptions select, by name or by pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

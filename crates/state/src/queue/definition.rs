@@ -58,6 +58,41 @@ impl QualifiedName {
     }
 }
 
+impl QualifiedName {
+    /// Checks the length of the name. `what` says whose name it is.
+    ///
+    /// # Errors
+    /// If it is empty or too long.
+    pub fn check(&self, what: &str) -> Result<(), String> {
+        check_name(what, &self.name)
+    }
+
+    /// Checks the namespace.
+    ///
+    /// # Errors
+    /// Unless an AMQP client can reach it.
+    pub fn check_namespace(&self) -> Result<(), String> {
+        let is_host = |host: &str| host != "/" && host.len() <= NAME_BYTES_MAX;
+        if self.namespace.is_empty() || self.namespace.strip_prefix("vhost:").is_some_and(is_host) {
+            return Ok(());
+        }
+        Err("the namespace must be empty, or vhost:NAME for a virtual host other than /".to_owned())
+    }
+}
+
+/// Checks the length of a name without a namespace. `what` says whose name it is.
+///
+/// # Errors
+/// If it is empty or too long.
+pub fn check_name(what: &str, name: &str) -> Result<(), String> {
+    match name.len() {
+        1..=NAME_BYTES_MAX => Ok(()),
+        bytes => {
+            Err(format!("the {what} name has {bytes} bytes, but must have 1 to {NAME_BYTES_MAX}"))
+        }
+    }
+}
+
 impl fmt::Display for QualifiedName {
     /// Quotes the name, because it comes from a client and may contain anything.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -160,7 +195,7 @@ impl Queue {
     }
 }
 
-/// The user who made a [route](crate::metadata::RouteRef), as ACLs saw that user at the time.
+/// The user who made a route, as ACLs saw that user at the time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delegator {
     /// The name that follows `User:` in the principal.

@@ -60,7 +60,7 @@ mod table;
 pub use backlog::{Backlog, Counts, RecordInfo};
 pub use boundary::Boundary;
 pub use command::{Command, TableChange};
-pub use definition::{
+pub use definition::{check_name, 
     DeadLetterTarget, Delegator, NAME_BYTES_MAX, Overflow, Owner, QualifiedName, Queue, QueueId,
     QueueSettings, SHARE_NAMESPACE_PREFIX, Start,
 };

@@ -7,7 +7,7 @@ use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber, Tr
 use tidelog_types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp, canary};
 
 use super::{Participant, Protocol};
-use crate::metadata::Rejection;
+use crate::Rejection;
 
 /// The maximum number of partitions and consumer groups in one transaction.
 pub const PARTICIPANTS_MAX: usize = 10_000;

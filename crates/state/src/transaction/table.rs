@@ -7,7 +7,7 @@ use tidelog_types::{ErrorCode, Timestamp, TransactionalId};
 
 use super::entry::concurrent;
 use super::{Command, Outcome, Transaction};
-use crate::metadata::Rejection;
+use crate::Rejection;
 
 /// The maximum number of transactional ids per coordinator. A new id replaces the one that has been
 /// idle for longest, because Flink may use a new id for each checkpoint.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;
 
-use tidelog_state::{DecodeError, TaggedLayout, group, metadata, partition, queue, transaction};
+use tidelog_state::{DecodeError, TaggedLayout, group, partition, queue, transaction};
+use tidelog_metadata;
 
 use super::{variant, verdict};
 use crate::engine::Target;

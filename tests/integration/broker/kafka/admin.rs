@@ -2,7 +2,8 @@
 
 use bytes::Buf;
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Broker, ConfigSpec, Environment};
+use tidelog_broker::{Broker, Environment};
+use tidelog_metadata::ConfigSpec;
 use tidelog_kafka_wire::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
 use tidelog_kafka_wire::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
 use tidelog_kafka_wire::messages::{self, alter_configs, alter_partition_reassignments, create_partitions, delete_records, delete_topics, describe_quorum, elect_leaders, incremental_alter_configs};

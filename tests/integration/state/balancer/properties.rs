@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use tidelog_state::metadata::plan::{Facts, Obstacle, next_moves, plan_rebalance};
-use tidelog_state::metadata::{Command, MoveReason};
+use tidelog_metadata::plan::{Facts, Obstacle, next_moves, plan_rebalance};
+use tidelog_metadata::{Command, MoveReason};
 use tidelog_types::{BrokerId, FeatureLevel, RaftGroupId};
 
 use super::world::{ALL_GOALS, GIB, World};

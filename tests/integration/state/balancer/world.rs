@@ -2,15 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_state::metadata::plan::{Facts, Goals, Proposal, next_moves};
-use tidelog_state::metadata::{
-    Address, BrokerSpec, ClusterId, Command, LeaderReport, Machine, MembersReport, Partition,
-    Reply, Software,
-};
-use tidelog_types::{
-    BrokerId, DiskUsage, FeatureLevel, FeatureLevels, Incarnation, LogPosition, RaftGroupId, Term,
-    Timestamp, TopicId,
-};
+use tidelog_metadata::plan::{Facts, Goals, Proposal, next_moves};
+use tidelog_metadata::{Address, BrokerSpec, Command, LeaderReport, Machine, MembersReport, Partition, Reply, Software};
+use tidelog_state::ClusterId;
+use tidelog_types::{BrokerId, DiskUsage, FeatureLevel, FeatureLevels, Incarnation, LogPosition, RaftGroupId, Term, Timestamp, TopicId};
 
 use crate::dice::Dice;
 

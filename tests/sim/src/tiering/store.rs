@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_remote::{Bucket, Error, Folder, Listing, MemoryStore, ObjectKind, Store};
 use tidelog_state::archive::Origin;
-use tidelog_state::metadata::ClusterId;
+use tidelog_state::ClusterId;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{PartitionId, TopicId};
 use tokio::time::sleep;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tidelog_broker::ConfigSpec;
+use tidelog_metadata::ConfigSpec;
 use tidelog_client::Client;
 use tidelog_client::admin::{ConfigEntry, ConfigSource};
 use tidelog_client::schemas::{Compatibility, Setting};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_broker::ConfigSpec;
+use tidelog_metadata::ConfigSpec;
 use tidelog_text::convert_units;
 
 use crate::terminal::{Color, warn};

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use prost::Message;
 use tidelog_proto::v1;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogIndex, LogPosition, Term};
 use tokio::sync::{Notify, watch};
@@ -27,7 +27,6 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 pub(crate) use rows::{describe_address, describe_configs};
-
 use crate::environment::Environment;
 use crate::maps::{Map, MemoryMap, OpenMap};
 

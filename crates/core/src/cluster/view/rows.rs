@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use tidelog_proto::v1;
-use tidelog_state::metadata::{Broker, ConfigScope, ConfigSource, Machine, ScopedConfig, Topic};
+use tidelog_metadata::{Broker, ConfigScope, ConfigSource, Machine, ScopedConfig, Topic};
 
 use super::{BROKERS, CLUSTER, TOPICS};
 use crate::maps::Put;
@@ -49,7 +49,7 @@ pub(super) fn changes(before: &Arc<Machine>, after: &Arc<Machine>) -> Vec<Put> {
     changes
 }
 
-pub(crate) fn describe_address(address: &tidelog_state::metadata::Address) -> v1::ListenerAddress {
+pub(crate) fn describe_address(address: &tidelog_metadata::Address) -> v1::ListenerAddress {
     v1::ListenerAddress {
         listener: address.listener.clone(),
         host: address.host.clone(),
@@ -69,7 +69,7 @@ fn describe_broker(broker: &Broker) -> v1::Broker {
 }
 
 /// The assigned brokers that are not voters yet, including any that restarted with an empty disk.
-fn joining(machine: &Machine, partition: &tidelog_state::metadata::Partition) -> Vec<u32> {
+fn joining(machine: &Machine, partition: &tidelog_metadata::Partition) -> Vec<u32> {
     let target = machine.target_nodes(partition).into_iter();
     target.filter(|node| !partition.voters.contains(node)).map(|node| node.broker.0).collect()
 }
@@ -93,7 +93,7 @@ pub(crate) fn describe_configs(machine: &Machine, scope: ConfigScope) -> Vec<v1:
 }
 
 fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
-    let partition = |(number, partition): (usize, &tidelog_state::metadata::Partition)| {
+    let partition = |(number, partition): (usize, &tidelog_metadata::Partition)| {
         v1::PartitionDescription {
             partition: number as u32,
             leader: partition.leader.map(|leader| {

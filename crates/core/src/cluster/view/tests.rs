@@ -1,15 +1,16 @@
 //! Tests that the view follows the state machine and is rebuilt after loss or corruption.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use tidelog_log::disk::OsDisk;
 use tidelog_log::flusher::InlineFlusher;
 use tidelog_raft::{InlineExecutor, SystemClock, TcpConnector};
-use tidelog_state::metadata::{BrokerSpec, ClusterId, Command};
+use tidelog_metadata::{BrokerSpec, Command};
+use tidelog_state::ClusterId;
 use tidelog_types::{BrokerId, FeatureLevel, Incarnation, Timestamp, TopicId};
 
 use super::*;
 use crate::maps::{MemoryMaps, Pair, Put, SledMaps};
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use crate::network::TcpNetwork;
 
 fn environment(maps: Arc<dyn OpenMap>) -> Environment {

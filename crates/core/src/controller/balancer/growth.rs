@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use tidelog_state::metadata::Machine;
-use tidelog_state::metadata::plan::Facts;
+use tidelog_metadata::Machine;
+use tidelog_metadata::plan::Facts;
 use tidelog_types::{BrokerId, RaftGroupId, TopicId, plural};
 use tokio::time::Instant;
 

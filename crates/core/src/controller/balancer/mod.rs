@@ -2,7 +2,7 @@
 //!
 //! On every tick, the controller notes the [`Situation`], which needs no request. If that gives it a
 //! reason, it *reviews* the cluster: it asks the brokers for their replicas' sizes, lets the
-//! [planner](tidelog_state::metadata::plan) choose the next few moves, proposes them, and publishes a
+//! [planner](tidelog_metadata::plan) choose the next few moves, proposes them, and publishes a
 //! [`Report`]. A cluster that needs nothing is reviewed once per `balancer.stable_for`.
 //!
 //! The loop keeps only timers and progress in memory. A new controller starts the timers again, and
@@ -20,22 +20,20 @@ use std::time::Duration;
 
 use tidelog_proto::v1::Error;
 use tidelog_raft::Role;
-use tidelog_state::metadata::plan::{Facts, Goals, Mark, Proposal, next_moves, worst_loss};
-use tidelog_state::metadata::{
-    BalancerMode, Command, Machine, Outcome, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX,
-};
+use tidelog_metadata::plan::{Facts, Goals, Mark, Proposal, next_moves, worst_loss};
+use tidelog_metadata::{BalancerMode, Command, Machine, Outcome, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX};
 use tidelog_types::{BrokerId, TopicId};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use self::growth::Growth;
-pub(crate) use self::policy::Policy;
 use self::progress::Progress;
-pub(crate) use self::report::{describe_shortfall, mode_warning};
 use crate::Core;
 use crate::cluster::balancer_report::Report;
 use crate::cluster::{Cluster, unexpected};
 use crate::request::task_failed;
+pub(crate) use self::policy::Policy;
+pub(crate) use self::report::{describe_shortfall, mode_warning};
 
 /// How often the controller notes the situation.
 const TICK: Duration = Duration::from_millis(500);

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tidelog_state::metadata::plan::Goals;
-use tidelog_state::metadata::{BalancerMode, Broker, ClusterSetting, Machine};
+use tidelog_metadata::plan::Goals;
+use tidelog_metadata::{BalancerMode, Broker, ClusterSetting, Machine};
 use tidelog_types::BrokerId;
 
 use crate::cluster::down_brokers::DownBrokers;

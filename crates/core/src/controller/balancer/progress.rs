@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tidelog_state::metadata::Machine;
-use tidelog_state::metadata::plan::Facts;
+use tidelog_metadata::Machine;
+use tidelog_metadata::plan::Facts;
 use tidelog_types::{BrokerId, RaftGroupId};
 use tokio::time::Instant;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use tidelog_proto::v1::ReplicaCopy;
-use tidelog_state::metadata::plan::{Obstacle, Shortfall};
-use tidelog_state::metadata::{BalancerMode, ClusterSetting, Machine, MoveReason};
+use tidelog_metadata::plan::{Obstacle, Shortfall};
+use tidelog_metadata::{BalancerMode, ClusterSetting, Machine, MoveReason};
 use tidelog_types::{BrokerId, RaftGroupId, plural};
 
 use super::progress::{Hindrance, Progress};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_state::metadata::Command;
+use tidelog_metadata::Command;
 use tidelog_types::{BrokerId, NodeId};
 use tokio::time::Instant;
 use tracing::{info, warn};

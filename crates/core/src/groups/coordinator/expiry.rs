@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_raft::{CommandError, Coordinator, GroupChange};
 use tidelog_state::group::{Command, Group, OffsetChange};
-use tidelog_state::metadata::{Machine, TopicState};
+use tidelog_metadata::{Machine, TopicState};
 use tidelog_types::{GroupName, RaftGroupId, Term, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};

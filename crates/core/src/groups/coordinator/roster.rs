@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tidelog_raft::GroupChange;
 use tidelog_state::group::Group;
-use tidelog_state::metadata::{Machine, Topic, TopicState};
+use tidelog_metadata::{Machine, Topic, TopicState};
 use tidelog_types::{GroupName, TopicId, TopicName};
 
 use crate::coordinator::resolve::compile;

@@ -16,9 +16,8 @@ mod task;
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, unfold};
 use tidelog_proto::v1::offset_spec::Spec;
-
 use tidelog_proto::v1::{Error, OffsetBound, SubscribeOpen, SubscribeRequest, SubscribeResponse};
-use tidelog_state::metadata::RACK_BYTES_MAX;
+use tidelog_metadata::RACK_BYTES_MAX;
 use tidelog_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_proto::v1::RejoinedTopic;
-use tidelog_state::metadata::{ConfigScope, MirrorChange, MirrorSettings, Section};
+use tidelog_metadata::{ConfigScope, MirrorChange, MirrorSettings, Section};
 use tidelog_types::TopicId;
 use tidelog_types::inventory::{Kind, Path};
 use tracing::info;

@@ -91,7 +91,7 @@ fn of_config(config: &SourceConfig, all: &[SourceConfig], replicas: usize) -> Op
 }
 
 fn is_default(name: &str, value: &str) -> bool {
-    tidelog_state::metadata::ConfigSpec::find(name)
+    tidelog_metadata::ConfigSpec::find(name)
         .is_some_and(|spec| spec.default_value() == value)
 }
 

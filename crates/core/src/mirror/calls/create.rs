@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1::{CreateMirrorRequest, CreateMirrorResponse, RejoinedTopic};
-use tidelog_state::metadata::{MirrorChange, MirrorSettings};
+use tidelog_metadata::{MirrorChange, MirrorSettings};
 use tidelog_types::inventory::Kind;
 use tidelog_types::{ErrorCode, plural};
 use tracing::info;
@@ -18,9 +18,7 @@ use crate::mirror::link::Link;
 use crate::mirror::omissions::Omission;
 use crate::mirror::source::{Layout, Registry, Source, failed};
 use crate::mirror::sync::selection::Selection;
-use crate::mirror::sync::{
-    Pass, Run, Step, acls, failure, pattern, security, source_groups, subjects, topics,
-};
+use crate::mirror::sync::{Pass, Run, Step, acls, failure, pattern, security, source_groups, subjects, topics};
 use crate::request::at_most;
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, invalid};

@@ -7,7 +7,7 @@
 use futures_util::FutureExt;
 use tidelog_kafka_wire::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
 use tidelog_proto::v1::{MirrorPartition, MirrorTopic, OffsetRange, RejoinedTopic, VerifyMirrorRequest, VerifyMirrorResponse};
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::TopicId;
 
 use super::verify;

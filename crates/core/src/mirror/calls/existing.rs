@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tidelog_proto::v1::{ExportToMirrorRequest, MirrorPartition, MirrorTopic, OffsetRange};
-use tidelog_state::metadata::{Command, MirrorChange, TopicMode};
+use tidelog_metadata::{Command, MirrorChange, TopicMode};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::{ErrorCode, TopicId};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
-use tidelog_state::metadata::{MirrorChange, MoveReport};
+use tidelog_metadata::{MirrorChange, MoveReport};
 use tracing::warn;
 
 use super::gap_crossing::move_groups;

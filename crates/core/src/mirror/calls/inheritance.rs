@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_proto::v1::{self, ExportToMirrorRequest};
-use tidelog_state::metadata::{
-    Ledger, MirrorChange, MirrorSettings, Section, SecurityChange, SecurityTables,
-};
+use tidelog_metadata::{Ledger, MirrorChange, MirrorSettings, Section, SecurityChange, SecurityTables};
 
 use crate::Error;
 use crate::mirror::ledger;

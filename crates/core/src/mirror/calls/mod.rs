@@ -21,7 +21,7 @@ mod verify;
 use std::sync::Arc;
 
 use tidelog_proto::v1::{self, MirrorAction};
-use tidelog_state::metadata::{Machine, MirrorChange, MirrorSettings};
+use tidelog_metadata::{Machine, MirrorChange, MirrorSettings};
 use tidelog_types::TopicId;
 use tracing::info;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_proto::v1::{self, MirrorTopic, RejoinMirrorRequest};
-use tidelog_state::metadata::MirrorSettings;
+use tidelog_metadata::MirrorSettings;
 use tidelog_state::partition::WriteMode;
 use tidelog_types::{AUDIT_TOPIC, TopicId};
 

@@ -5,10 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tidelog_proto::v1::{
-    MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse, SetTopicModeRequest,
-};
-use tidelog_state::metadata::MirrorChange;
+use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse, SetTopicModeRequest};
+use tidelog_metadata::MirrorChange;
 use tidelog_types::acl::{AclOperation, Permission, ResourceType};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::time::Instant;

@@ -5,7 +5,7 @@
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tidelog_proto::v1::{self, RejoinMirrorRequest, RejoinMirrorResponse};
-use tidelog_state::metadata::MirrorSettings;
+use tidelog_metadata::MirrorSettings;
 
 use super::adoption::Adoption;
 use super::create::check_settings;

@@ -1,7 +1,7 @@
 //! The report of a promotion or a failover.
 
 use tidelog_proto::v1::{self, MirrorTopic, PromoteMirrorRequest};
-use tidelog_state::metadata::{Machine, MoveReport};
+use tidelog_metadata::{Machine, MoveReport};
 use tidelog_types::inventory::Path;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Timestamp, TopicId};

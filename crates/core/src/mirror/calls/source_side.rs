@@ -1,7 +1,7 @@
 //! The calls that a Tidelog cluster serves as the source of a mirror or of `topic copy`.
 
 use tidelog_proto::v1;
-use tidelog_state::metadata::{Command, Machine, Topic};
+use tidelog_metadata::{Command, Machine, Topic};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::{ErrorCode, TopicId};
 use tracing::info;
@@ -24,7 +24,7 @@ pub(crate) async fn set_topic_mode(
 ) -> Result<v1::SetTopicModeResponse, Error> {
     let v1::SetTopicModeRequest { topics, read_only, cluster_id, promoted_by } = request;
     at_most(promoted_by.len(), CLUSTER_ID_BYTES_MAX, "bytes in a cluster id")?;
-    at_most(topics.len(), tidelog_state::metadata::TOPICS_MAX, "topics")?;
+    at_most(topics.len(), tidelog_state::TOPICS_MAX, "topics")?;
     topics
         .iter()
         .try_for_each(|topic| session.authorize(Operation::Alter, Resource::Topic(topic)))?;
@@ -104,7 +104,7 @@ pub(crate) async fn export(
     // With stale tables, the mirror would restore a revoked token.
     cluster.refresh().await?;
     let machine = cluster.machine();
-    at_most(request.status_of.len(), tidelog_state::metadata::TOPICS_MAX, "topics")?;
+    at_most(request.status_of.len(), tidelog_state::TOPICS_MAX, "topics")?;
     let wanted =
         request.status_of.iter().filter(|name| session.may_describe(Resource::Topic(name)));
     let wanted = Vec::from_iter(wanted.filter_map(|name| Some(machine.topic_by_name(name)?.id)));

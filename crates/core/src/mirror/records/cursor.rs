@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tidelog_kafka_wire::messages::fetch::PartitionData;
 use tidelog_raft::Partition;
-use tidelog_state::metadata::Section;
+use tidelog_metadata::Section;
 use tidelog_state::partition::{ModeCommand, SourceCheckpoint};
 use tidelog_types::batch::Batch;
 use tidelog_types::sync::MutexExt;

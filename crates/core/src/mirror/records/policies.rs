@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_kafka_wire::code;
-use tidelog_state::metadata::{ConfigScope, Machine};
+use tidelog_metadata::{ConfigScope, Machine};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, PartitionId, RaftGroupId};
 use tokio::time::sleep;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_kafka_wire::messages::DescribeConfigsRequest;
 use tidelog_kafka_wire::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult as SourceConfig, DescribeConfigsResult};
-use tidelog_state::metadata::ScopedConfig;
+use tidelog_metadata::ScopedConfig;
 use tidelog_types::inventory::{Kind, Path};
 
 use crate::Error;
@@ -102,7 +102,7 @@ pub(in crate::mirror) fn differences(
 
 #[cfg(test)]
 mod tests {
-    use tidelog_state::metadata::{ConfigScope, Machine};
+    use tidelog_metadata::{ConfigScope, Machine};
 
     use super::*;
 

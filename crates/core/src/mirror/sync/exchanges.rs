@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
-use tidelog_state::metadata::{QueueChange, RouteId, Section};
+use tidelog_metadata::{QueueChange, RouteId, Section};
 use tidelog_types::inventory::Kind;
 
 use super::Run;

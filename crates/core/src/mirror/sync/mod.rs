@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
-use tidelog_state::metadata::{Machine, Section};
+use tidelog_metadata::{Machine, Section};
 use tidelog_types::Timestamp;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Notify;

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
-use tidelog_proto::v1::{
-    CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse, FetchOffsetsRequest,
-};
-use tidelog_state::metadata::Section;
+use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse, FetchOffsetsRequest};
+use tidelog_metadata::Section;
 use tidelog_types::inventory::Kind;
 
 use super::horizon::{Horizon, Logs};

@@ -6,10 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{FutureExt, StreamExt, stream};
-use tidelog_proto::v1::{
-    ExportQueueRequest, ExportToMirrorRequest, ExportedQueue, QueueCheckpoint,
-};
-use tidelog_state::metadata::{MirrorChange, QueueChange, Section};
+use tidelog_proto::v1::{ExportQueueRequest, ExportToMirrorRequest, ExportedQueue, QueueCheckpoint};
+use tidelog_metadata::{MirrorChange, QueueChange, Section};
 use tidelog_types::FeatureLevel;
 use tidelog_types::inventory::Kind;
 

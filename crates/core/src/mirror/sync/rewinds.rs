@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, MirrorTopic};
-use tidelog_state::metadata::{Ledger, Section};
+use tidelog_metadata::{Ledger, Section};
 use tokio::time::Instant;
 
 use super::horizon::{Horizon, Logs};

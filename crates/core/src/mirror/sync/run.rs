@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
-use tidelog_state::metadata::{Ledger, Section};
+use tidelog_metadata::{Ledger, Section};
 use tidelog_types::inventory::Kind;
 use tidelog_types::sync::MutexExt;
 

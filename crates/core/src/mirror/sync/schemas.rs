@@ -6,10 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
-use tidelog_state::metadata::{
-    Command, MirrorChange, SCHEMAS_BYTES_MAX, SchemaChange, Section, Setting, StoredSchema,
-    Subject, SubjectSettings, SubjectVersion,
-};
+use tidelog_metadata::{Command, MirrorChange, SCHEMAS_BYTES_MAX, SchemaChange, Section, Setting, StoredSchema, Subject, SubjectSettings, SubjectVersion};
 use tidelog_types::inventory::Kind;
 use tidelog_types::schema::SchemaId;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
 use tidelog_proto::v1::ExportToMirrorRequest;
-use tidelog_state::metadata::{MirrorChange, SecurityChange, SecurityTables, Token, User};
+use tidelog_metadata::{MirrorChange, SecurityChange, SecurityTables, Token, User};
 use tidelog_types::acl::Acl;
 use tidelog_types::inventory::Kind;
 use tracing::info;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_proto::v1::{ExportToMirrorResponse, ExportedMode};
-use tidelog_state::metadata::{Machine, MirrorSettings, Section};
+use tidelog_metadata::{Machine, MirrorSettings, Section};
 use tidelog_types::inventory::Kind;
 use tidelog_types::{AUDIT_TOPIC, Offset, TopicId, TopicName};
 

@@ -9,7 +9,7 @@ use tidelog_kafka_wire::code;
 use tidelog_kafka_wire::messages::DescribeShareGroupOffsetsRequest;
 use tidelog_kafka_wire::messages::describe_share_group_offsets::{RequestGroup, ResponsePartition};
 use tidelog_proto::v1::QueueCheckpoint;
-use tidelog_state::metadata::{QueueChange, Section};
+use tidelog_metadata::{QueueChange, Section};
 use tidelog_types::inventory::Kind;
 
 use super::configs::{self, Resource};

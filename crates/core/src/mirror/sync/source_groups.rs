@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use tidelog_kafka_wire::ApiKey;
 use tidelog_kafka_wire::messages::offset_fetch::OffsetFetchRequestGroup;
 use tidelog_kafka_wire::messages::{FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest};
-use tidelog_state::metadata::Section;
+use tidelog_metadata::Section;
 use tidelog_types::inventory::Kind;
 
 use super::{Pass, Run, pattern};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::Value;
 use tidelog_proto::v1;
-use tidelog_state::metadata::{SUBJECTS_MAX, SubjectSettings, VERSIONS_MAX};
+use tidelog_metadata::{SUBJECTS_MAX, SubjectSettings, VERSIONS_MAX};
 use tidelog_types::inventory::Kind;
 use tidelog_types::schema::SchemaId;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::FutureExt;
 use tidelog_kafka_wire::code;
 use tidelog_proto::v1::{MirrorPartition, MirrorTopic};
-use tidelog_state::metadata::{Command, ConfigChange, ConfigScope, MirrorChange, ScopedConfig, Section};
+use tidelog_metadata::{Command, ConfigChange, ConfigScope, MirrorChange, ScopedConfig, Section};
 use tidelog_types::TopicId;
 use tidelog_types::inventory::Kind;
 use tracing::info;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_proto::v1::ListSubjectsRequest;
-use tidelog_state::metadata::SUBJECTS_MAX;
+use tidelog_metadata::SUBJECTS_MAX;
 use tidelog_types::inventory::Kind;
 
 use super::{Pass, Run, subjects};

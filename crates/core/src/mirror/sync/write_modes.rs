@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_state::metadata::Section;
+use tidelog_metadata::Section;
 use tidelog_types::plural;
 use tidelog_types::sync::MutexExt;
 

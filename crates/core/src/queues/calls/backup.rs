@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prost::Message;
 use tidelog_proto::v1;
 use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_state::metadata::{AWAITED_QUEUES_MAX, Machine, QueueChange, QueueTables};
+use tidelog_metadata::{AWAITED_QUEUES_MAX, Machine, QueueChange, QueueTables};
 use tidelog_state::queue::{Delegator, ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
 use tidelog_types::ErrorCode;
 
@@ -15,10 +15,7 @@ use super::route_users::{Maker, may_see_user};
 use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, NewQueue, QueueHandle};
 use crate::auth::{self, Resource};
-use crate::queues::{
-    Binding, DeadLetterTarget, Destination, Exchange, QualifiedName, Queue, QueueId, QueueSettings,
-    Start, exchange_resource,
-};
+use crate::queues::{Binding, DeadLetterTarget, Destination, Exchange, QualifiedName, Queue, QueueId, QueueSettings, Start, exchange_resource};
 use crate::request::{at_most, group_name};
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, invalid};

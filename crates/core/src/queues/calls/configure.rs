@@ -1,6 +1,6 @@
 //! Changes a queue's settings, without undoing a concurrent change.
 
-use tidelog_state::metadata::{Amendment, QueueChange};
+use tidelog_metadata::{Amendment, QueueChange};
 use tidelog_types::{ErrorCode, FeatureLevel};
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_state::metadata::{Machine, NewQueueTopic, QUEUE_TOPIC_RETENTION, QueueChange};
+use tidelog_metadata::{Machine, NewQueueTopic, QUEUE_TOPIC_RETENTION, QueueChange};
 use tidelog_state::queue::Delegator;
 use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_types::user::QuotaKey;
@@ -15,9 +15,7 @@ use super::{Access, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::queues::rights::Ends;
-use crate::queues::{
-    DeadLetterTarget, Overflow, QualifiedName, Queue, QueueSettings, Start, group_name, topic_name,
-};
+use crate::queues::{DeadLetterTarget, Overflow, QualifiedName, Queue, QueueSettings, Start, group_name, topic_name};
 use crate::security::audit::changes::Change;
 use crate::{Error, invalid, limits};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1::Record;
-use tidelog_state::metadata::{QueueChange, RouteRef};
+use tidelog_metadata::{QueueChange, RouteRef};
 use tidelog_types::ErrorCode;
 
 use super::declare::check_name;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_proto::v1::{DeleteUserRequest, DeleteUserResponse};
-use tidelog_state::metadata::{Machine, QueueTables, RouteRef};
+use tidelog_metadata::{Machine, QueueTables, RouteRef};
 use tidelog_state::queue::Delegator;
 use tidelog_types::ErrorCode;
 

@@ -6,7 +6,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 use tidelog_proto::v1::QueueCheckpoint;
 use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_state::queue::{Delegator, SHARE_NAMESPACE_PREFIX};
 use tidelog_types::{Timestamp, TopicId};
 
@@ -14,9 +14,7 @@ use super::backup::{check_checkpoint, new_queue};
 use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, share_groups};
 use crate::auth::Resource;
-use crate::queues::{
-    Binding, Destination, Exchange, QualifiedName, Queue, QueueId, Start, exchange_resource,
-};
+use crate::queues::{Binding, Destination, Exchange, QualifiedName, Queue, QueueId, Start, exchange_resource};
 use crate::request::group_name;
 use crate::{Error, Session};
 

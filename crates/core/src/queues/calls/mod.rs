@@ -25,7 +25,7 @@ mod work;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tidelog_state::metadata::{Command, QueueChange};
+use tidelog_metadata::{Command, QueueChange};
 use tidelog_types::ErrorCode;
 use tokio::time::Instant;
 use tracing::info;

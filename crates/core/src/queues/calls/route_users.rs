@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use prost::Message;
 use tidelog_proto::v1::{self, RouteKind};
-use tidelog_state::metadata::{Machine, QueueChange, RouteId, RouteRef};
+use tidelog_metadata::{Machine, QueueChange, RouteId, RouteRef};
 use tidelog_state::queue::Delegator;
 use tidelog_types::ErrorCode;
 use tidelog_types::acl::validate_principal;
@@ -35,7 +35,7 @@ impl Maker {
     /// route may be older than the policy.
     pub(super) fn check_redrive(
         &self,
-        machine: &tidelog_state::metadata::Machine,
+        machine: &tidelog_metadata::Machine,
         source: &crate::queues::QualifiedName,
         target: &crate::queues::DeadLetterTarget,
     ) -> Result<(), Error> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt, try_join_all};
 use tidelog_proto::v1::Record;
-use tidelog_state::metadata::{Hop, Machine, RouteRef};
+use tidelog_metadata::{Hop, Machine, RouteRef};
 use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::Delegator;
 use tidelog_types::ErrorCode;

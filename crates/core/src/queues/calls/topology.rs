@@ -2,7 +2,7 @@
 
 use prost::Message;
 use tidelog_proto::v1;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::ErrorCode;
 
 use super::Access;
@@ -10,10 +10,7 @@ use super::declare::check_name;
 use super::native::{name_of, name_to_proto, page_start};
 use super::route_users::Maker;
 use crate::auth::Resource;
-use crate::queues::{
-    Binding, Destination, Exchange, ExchangeKind, HeaderMatch, QualifiedName, QueueId,
-    exchange_resource,
-};
+use crate::queues::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch, QualifiedName, QueueId, exchange_resource};
 use crate::request::{at_most, invalid};
 use crate::{Error, Session};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tidelog_proto::v1::Record;
-use tidelog_state::metadata::{Hop, Machine, RouteRef};
+use tidelog_metadata::{Hop, Machine, RouteRef};
 use tidelog_state::queue::DeathReason;
 use tidelog_types::{ErrorCode, Timestamp};
 
@@ -14,9 +14,7 @@ use crate::partition::headers::{header, remove_header, set_header, text_header};
 use crate::queues::calls::{Traced, routing_keys, trace};
 use crate::queues::headers::{UNVERIFIED, has_routing_keys};
 use crate::queues::rights::{Rights, named_queue};
-use crate::queues::{
-    CC, DeadLetterTarget, Death, EXCHANGE, Queue, ROUTING_KEY, deaths, topic_name,
-};
+use crate::queues::{CC, DeadLetterTarget, Death, EXCHANGE, Queue, ROUTING_KEY, deaths, topic_name};
 use crate::security::permit::Route;
 use crate::{Error, invalid};
 

@@ -3,7 +3,7 @@
 
 use prost::Message;
 use tidelog_proto::v1::Record;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::{ErrorCode, Timestamp, queue};
 
 use crate::auth::Principal;

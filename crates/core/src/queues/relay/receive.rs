@@ -9,7 +9,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{LeaseOperation, QueueDelivery, Receipt, Record};
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::{ErrorCode, Offset};
 use tokio::time::{Instant, sleep};
 

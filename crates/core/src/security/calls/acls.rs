@@ -2,15 +2,10 @@
 
 use std::sync::Arc;
 
-use tidelog_proto::v1::{
-    CheckAclRequest, CheckAclResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest,
-    DeleteAclsResponse, ListAclsRequest, ListAclsResponse,
-};
-use tidelog_state::metadata::{SecurityChange, SecurityTables};
+use tidelog_proto::v1::{CheckAclRequest, CheckAclResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, ListAclsRequest, ListAclsResponse};
+use tidelog_metadata::{SecurityChange, SecurityTables};
 use tidelog_types::AUDIT_TOPIC;
-use tidelog_types::acl::{
-    Acl, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, validate_principal,
-};
+use tidelog_types::acl::{Acl, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, validate_principal};
 
 use crate::auth::Operation;
 use crate::request::{at_most, task_failed};

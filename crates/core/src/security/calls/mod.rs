@@ -12,7 +12,7 @@ mod users;
 
 use std::sync::Arc;
 
-use tidelog_state::metadata::{Command, SecurityChange, SecurityTables};
+use tidelog_metadata::{Command, SecurityChange, SecurityTables};
 use tidelog_types::ErrorCode;
 use tokio::time::Instant;
 use tracing::info;

@@ -1,9 +1,7 @@
 //! Sets and lists quotas.
 
-use tidelog_proto::v1::{
-    ListQuotasRequest, ListQuotasResponse, Quota, SetQuotasRequest, SetQuotasResponse,
-};
-use tidelog_state::metadata::SecurityChange;
+use tidelog_proto::v1::{ListQuotasRequest, ListQuotasResponse, Quota, SetQuotasRequest, SetQuotasResponse};
+use tidelog_metadata::SecurityChange;
 use tidelog_types::user::QuotaKey;
 
 use crate::auth::Operation;

@@ -4,11 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::BoxFuture;
 use tidelog_auth::{jwt, scram, token};
-use tidelog_proto::v1::{
-    CreateUserRequest, CreateUserResponse, DeleteUserRequest, DeleteUserResponse, ListUsersRequest,
-    ListUsersResponse, ScramCredential, SetPasswordRequest, SetPasswordResponse, User,
-};
-use tidelog_state::metadata::{SecurityChange, SecurityTables};
+use tidelog_proto::v1::{CreateUserRequest, CreateUserResponse, DeleteUserRequest, DeleteUserResponse, ListUsersRequest, ListUsersResponse, ScramCredential, SetPasswordRequest, SetPasswordResponse, User};
+use tidelog_metadata::{SecurityChange, SecurityTables};
 use tidelog_types::ErrorCode;
 use tidelog_types::user::{QuotaKey, ScramMechanism, ScramVerifier};
 

@@ -1,10 +1,7 @@
 //! The calls of `BackupService`.
 
-use tidelog_proto::v1::{
-    CheckBackupRequest, CheckBackupResponse, ClaimStoreRequest, ClaimStoreResponse,
-    FlushBackupRequest, FlushBackupResponse,
-};
-use tidelog_state::metadata::Custody;
+use tidelog_proto::v1::{CheckBackupRequest, CheckBackupResponse, ClaimStoreRequest, ClaimStoreResponse, FlushBackupRequest, FlushBackupResponse};
+use tidelog_metadata::Custody;
 use tidelog_types::ErrorCode;
 
 use super::{begin, store_failed};

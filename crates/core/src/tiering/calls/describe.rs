@@ -1,9 +1,7 @@
 //! `DescribeRemote`.
 
-use tidelog_proto::v1::{
-    DescribeRemoteRequest, DescribeRemoteResponse, RemotePartition, RemoteTopic, RestorableTopic,
-};
-use tidelog_state::metadata::{Machine, TierMode, Topic};
+use tidelog_proto::v1::{DescribeRemoteRequest, DescribeRemoteResponse, RemotePartition, RemoteTopic, RestorableTopic};
+use tidelog_metadata::{Machine, TierMode, Topic};
 use tidelog_types::{PartitionId, RaftGroupId};
 
 use crate::auth::{Operation, Resource};

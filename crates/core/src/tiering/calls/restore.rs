@@ -1,11 +1,10 @@
 //! `RestoreCluster` and `RestoreTopic`: preview a restore, and start it.
 
 use futures_util::FutureExt;
-use tidelog_proto::v1::{
-    RestoreClusterRequest, RestoreClusterResponse, RestoreTopicRequest, RestoreTopicResponse,
-};
+use tidelog_proto::v1::{RestoreClusterRequest, RestoreClusterResponse, RestoreTopicRequest, RestoreTopicResponse};
 use tidelog_remote::Folder;
-use tidelog_state::metadata::{ClusterId, Command, Custody, Machine, RestorePlan, TieringChange};
+use tidelog_state::ClusterId;
+use tidelog_metadata::{Command, Custody, Machine, RestorePlan, TieringChange};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::inventory::Path;
 use tidelog_types::{ErrorCode, Timestamp, TopicId};

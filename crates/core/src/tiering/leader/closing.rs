@@ -4,7 +4,7 @@
 //! stop evicting, then asks each where its log starts, and trims the partition to the highest of those.
 
 use tidelog_state::archive::{Archive, ArchiveCommand, Extent};
-use tidelog_state::metadata::TierMode;
+use tidelog_metadata::TierMode;
 use tidelog_types::Offset;
 use tracing::info;
 

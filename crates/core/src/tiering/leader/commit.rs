@@ -5,10 +5,8 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_remote::ObjectKind;
-use tidelog_state::archive::{
-    Archive, ArchiveCommand, Manifest, PAGE_ROWS, PartitionBackup, Provenance,
-};
-use tidelog_state::metadata::{TierMode, TierPolicy};
+use tidelog_state::archive::{Archive, ArchiveCommand, Manifest, PAGE_ROWS, PartitionBackup, Provenance};
+use tidelog_metadata::{TierMode, TierPolicy};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Timestamp, canary};
 use tokio::time::Instant;

@@ -34,16 +34,16 @@ use std::ops::{Deref, Range};
 
 use futures_util::FutureExt;
 use tidelog_state::archive::{Manifest, ObjectId};
-use tidelog_state::metadata::TierMode;
+use tidelog_metadata::TierMode;
 use tidelog_types::{Offset, Term};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::healing::Healer;
-pub(super) use self::repair::{Evidence, Loss};
 use self::sweep::Sweeper;
 use super::worker::{Request, Worker};
 use super::{StoreError, failed};
+pub(super) use self::repair::{Evidence, Loss};
 
 /// A worker, during one term in which its replica leads.
 #[derive(Debug, derive_more::Deref)]

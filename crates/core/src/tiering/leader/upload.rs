@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_remote::{OBJECT_BYTES, ObjectBuilder};
 use tidelog_state::archive::Row;
-use tidelog_state::metadata::TierPolicy;
+use tidelog_metadata::TierPolicy;
 use tidelog_types::Offset;
 use tidelog_types::sync::MutexExt;
 use tokio::time::Instant;

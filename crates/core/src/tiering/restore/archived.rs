@@ -155,7 +155,7 @@ fn hole(folder: &Folder, offset: Offset) -> StoreError {
 #[cfg(test)]
 mod tests {
     use tidelog_state::archive::{Extent, RowKind};
-    use tidelog_state::metadata::ClusterId;
+    use tidelog_state::ClusterId;
     use tidelog_types::{Term, TopicId};
 
     use super::*;

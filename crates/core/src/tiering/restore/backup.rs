@@ -2,8 +2,8 @@
 
 use tidelog_remote::Folder;
 use tidelog_state::archive::RecoveryPoints;
-use tidelog_state::group;
-use tidelog_state::metadata::{ClusterId, Machine};
+use tidelog_state::{group, ClusterId};
+use tidelog_metadata::Machine;
 use tidelog_types::Timestamp;
 
 use crate::tiering::store::{Context, concurrently, parse_cluster};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_state::group::{Group, OffsetChange};
-use tidelog_state::metadata::{Machine, Topic};
+use tidelog_metadata::{Machine, Topic};
 use tidelog_types::{RaftGroupId, TopicId};
 
 use super::backup;

@@ -21,7 +21,7 @@ pub(super) mod report;
 
 use std::time::Duration;
 
-use tidelog_state::metadata::TieringChange;
+use tidelog_metadata::TieringChange;
 use tidelog_types::{PartitionId, RaftGroupId, TopicId};
 use tracing::info;
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tidelog_proto::v1::{RestoreOffsetsRequest, RestoreOffsetsResponse};
 use tidelog_state::group::{Command, Group, Machine, OffsetChange};
-use tidelog_state::metadata::{self, ClusterId};
+use tidelog_metadata;
+use tidelog_state::ClusterId;
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
 use tokio::time::Instant;
 

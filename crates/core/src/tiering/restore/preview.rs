@@ -7,8 +7,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1::RestoredTopic;
 use tidelog_state::archive::RecoveryPoints;
-use tidelog_state::group;
-use tidelog_state::metadata::{ClusterId, Machine, TierMode, Topic};
+use tidelog_state::{group, ClusterId};
+use tidelog_metadata::{Machine, TierMode, Topic};
 use tidelog_state::partition::{CLOCK_STEP_MS_MAX, WriteMode};
 use tidelog_types::{FeatureLevel, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
 

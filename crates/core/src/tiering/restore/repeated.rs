@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use tidelog_proto::v1::RestoreClusterRequest;
-use tidelog_state::metadata::ClusterId;
+use tidelog_state::ClusterId;
 use tidelog_types::{Offset, PartitionId, RaftGroupId};
 
 use super::notes::listing;

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_state::metadata::{ClusterId, Machine, MoveReport};
+use tidelog_state::ClusterId;
+use tidelog_metadata::{Machine, MoveReport};
 use tidelog_types::inventory::Path;
 use tidelog_types::{AUDIT_TOPIC, ErrorCode, RaftGroupId};
 

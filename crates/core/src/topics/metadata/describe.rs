@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_proto::v1::{Broker, BrokerSoftware, TopicDescription};
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_state::partition::WriteMode;
 use tidelog_types::{BrokerId, PartitionId, RaftGroupId, TopicId};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
-use tidelog_state::metadata::{Broker, Machine, Partition, Topic, TopicState};
+use tidelog_metadata::{Broker, Machine, Partition, Topic, TopicState};
 use tidelog_types::{BrokerId, ErrorCode, PartitionId, RaftGroupId, TopicId, TopicName};
 use tokio::time::Instant;
 

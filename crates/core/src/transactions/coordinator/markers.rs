@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_state::group;
-use tidelog_state::metadata::TopicState;
+use tidelog_metadata::TopicState;
 use tidelog_state::transaction::Participant;
 use tidelog_types::BrokerId;
 use tidelog_types::transaction::Marker;

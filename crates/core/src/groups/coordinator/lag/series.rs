@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_state::group::Group;
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId};
 
 use crate::groups::describe::members;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tidelog_raft::CommandError;
 use tidelog_state::group::{AssignedTopics, Group, consumer_protocol};
-use tidelog_state::metadata::{Machine, TOPICS_MAX};
+use tidelog_metadata::Machine;
+use tidelog_state::TOPICS_MAX;
 use tidelog_types::{FeatureLevel, GroupName, TopicName};
 use tokio::time::{Instant, timeout_at};
 

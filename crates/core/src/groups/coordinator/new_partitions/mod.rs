@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use tidelog_raft::CommandError;
 use tidelog_state::group::{Group, OffsetChange, Outcome, Topics};
-use tidelog_state::metadata::Machine;
+use tidelog_metadata::Machine;
 use tidelog_types::GroupName;
 use tokio::time::timeout;
 use tracing::info;
@@ -38,10 +38,10 @@ use tracing::info;
 use crate::coordinator::{LocalCoordinator, resolve};
 use crate::core::Core;
 use crate::limits;
-pub(crate) use classic::start_assigned;
 use first_records::FirstRecord;
-pub(super) use rules::added_while_subscribed;
+pub(crate) use classic::start_assigned;
 pub(crate) use rules::{Candidate, added_to_committed_topics, matched_since_last_commit};
+pub(super) use rules::added_while_subscribed;
 
 /// How long storing one chunk of start offsets may take.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);

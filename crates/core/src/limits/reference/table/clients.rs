@@ -1,6 +1,6 @@
 //! The limits of Kafka's protocol and of access control.
 
-use tidelog_state::metadata::{ACLS_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX};
+use tidelog_metadata::{ACLS_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX};
 
 use super::{Row, row, size, time};
 use crate::limits::*;

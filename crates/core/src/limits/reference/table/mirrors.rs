@@ -1,6 +1,6 @@
 //! The limits of mirrors.
 
-use tidelog_state::metadata::MIRRORS_MAX;
+use tidelog_metadata::MIRRORS_MAX;
 use tidelog_state::partition::MIRROR_OFFSET_MAX;
 
 use super::{Row, row, size};

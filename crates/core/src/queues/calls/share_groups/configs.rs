@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use jiff::{Span, SpanRelativeTo};
-use tidelog_state::metadata::QueueChange;
+use tidelog_metadata::QueueChange;
 use tidelog_types::{ErrorCode, FeatureLevel, Timestamp};
 
 use super::ShareGroup;

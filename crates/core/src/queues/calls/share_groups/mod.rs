@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_state::metadata::QueueChange;
+use tidelog_metadata::QueueChange;
 use tidelog_state::queue::SHARE_NAMESPACE_PREFIX;
 use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
 
 pub use self::configs::CONFIG_DEFAULTS;
-pub(super) use self::configs::interpret;
 pub use self::members::Member;
+pub(super) use self::configs::interpret;
 pub(crate) use self::members::Members;
 use super::{Access, NewQueue, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
