@@ -2,7 +2,6 @@
 
 use tidelog_log::formats;
 use tidelog_state::{group, partition};
-use tidelog_metadata;
 
 use crate::identity;
 
@@ -25,7 +24,7 @@ pub fn formats() -> Vec<Format> {
         format("start point", formats::CHECKPOINT),
         format("votes", formats::VOTES),
         format("journal", formats::JOURNAL),
-        format("metadata snapshot", metadata::SNAPSHOT_VERSION.into()),
+        format("metadata snapshot", tidelog_metadata::SNAPSHOT_VERSION.into()),
         format("partition snapshot", partition::SNAPSHOT_VERSION.into()),
         format("group snapshot", group::SNAPSHOT_VERSION.into()),
         format("archive", tidelog_state::archive::VERSION_MAX.into()),

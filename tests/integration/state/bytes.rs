@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use tidelog_state::{group, ClusterId, Rejection, DecodeError, TaggedLayout, partition};
-use tidelog_metadata::{self, Address, BrokerSpec, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove, Software};
+use tidelog_metadata::{Address, BrokerSpec, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove, Software};
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, GroupName, Incarnation, LogIndex, LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId, Term, Timestamp, TopicId, TopicName};
 
 use crate::golden::{check, from_hex, hex};
@@ -73,8 +73,8 @@ fn metadata_commands() {
     let mut text = String::new();
     for command in commands() {
         let bytes = command.encode();
-        assert_eq!(metadata::Command::decode(&bytes).as_ref(), Ok(&command));
-        survives_corruption(&bytes, metadata::Command::decode);
+        assert_eq!(tidelog_metadata::Command::decode(&bytes).as_ref(), Ok(&command));
+        survives_corruption(&bytes, tidelog_metadata::Command::decode);
         let debug = format!("{command:?}");
         let name = debug.split(' ').next().unwrap();
         writeln!(text, "{name}\n{}", hex(&bytes)).unwrap();
@@ -87,13 +87,13 @@ fn metadata_replies() {
     let rejection =
         Rejection { code: ErrorCode::InvalidTopic, message: "topic name is empty".into() };
     let mut replies = vec![Err(rejection)];
-    let mut machine = metadata::Machine::new();
+    let mut machine = tidelog_metadata::Machine::new();
     replies.extend(apply_all(&mut machine));
     let mut text = String::new();
     for reply in replies {
-        let bytes = metadata::encode_reply(&reply);
-        assert_eq!(metadata::decode_reply(&bytes), Ok(reply));
-        survives_corruption(&bytes, metadata::decode_reply);
+        let bytes = tidelog_metadata::encode_reply(&reply);
+        assert_eq!(tidelog_metadata::decode_reply(&bytes), Ok(reply));
+        survives_corruption(&bytes, tidelog_metadata::decode_reply);
         writeln!(text, "{}", hex(&bytes)).unwrap();
     }
     check("bytes/metadata_replies_v1.hex", &text);
@@ -101,12 +101,12 @@ fn metadata_replies() {
 
 #[test]
 fn metadata_snapshot() {
-    let mut machine = metadata::Machine::new();
+    let mut machine = tidelog_metadata::Machine::new();
     apply_all(&mut machine).for_each(drop);
     let bytes = machine.encode();
-    assert_eq!(metadata::Machine::decode(&bytes), Ok(machine));
+    assert_eq!(tidelog_metadata::Machine::decode(&bytes), Ok(machine));
     check("bytes/metadata_snapshot_v3.hex", &hex(&bytes));
-    survives_corruption(&bytes, metadata::Machine::decode);
+    survives_corruption(&bytes, tidelog_metadata::Machine::decode);
 }
 
 /// The commands added with feature levels, and how an older build reads them.
@@ -115,8 +115,8 @@ fn metadata_commands_of_feature_levels() {
     let mut text = String::new();
     for command in commands_of_levels() {
         let bytes = command.encode();
-        assert_eq!(metadata::Command::decode(&bytes).as_ref(), Ok(&command));
-        survives_corruption(&bytes, metadata::Command::decode);
+        assert_eq!(tidelog_metadata::Command::decode(&bytes).as_ref(), Ok(&command));
+        survives_corruption(&bytes, tidelog_metadata::Command::decode);
         let debug = format!("{command:?}");
         writeln!(text, "{}\n{}", debug.split(' ').next().unwrap(), hex(&bytes)).unwrap();
     }
@@ -125,20 +125,20 @@ fn metadata_commands_of_feature_levels() {
 
 #[test]
 fn metadata_snapshot_above_the_first_feature_level() {
-    let mut machine = metadata::Machine::new();
+    let mut machine = tidelog_metadata::Machine::new();
     for (index, command) in commands_of_levels().iter().enumerate() {
         let position = LogPosition { term: Term(1), index: LogIndex(index as u64) };
         let reply = machine.apply(position, command, Timestamp(1_700_000_000_000)).reply;
         assert!(reply.is_ok(), "{command:?}: {reply:?}");
-        let bytes = metadata::encode_reply(&reply);
-        assert_eq!(metadata::decode_reply(&bytes), Ok(reply));
-        survives_corruption(&bytes, metadata::decode_reply);
+        let bytes = tidelog_metadata::encode_reply(&reply);
+        assert_eq!(tidelog_metadata::decode_reply(&bytes), Ok(reply));
+        survives_corruption(&bytes, tidelog_metadata::decode_reply);
     }
     assert_eq!(machine.feature_level(), FeatureLevel(3));
     let bytes = machine.encode();
-    assert_eq!(metadata::Machine::decode(&bytes), Ok(machine));
+    assert_eq!(tidelog_metadata::Machine::decode(&bytes), Ok(machine));
     check("bytes/metadata_snapshot_v4.hex", &hex(&bytes));
-    survives_corruption(&bytes, metadata::Machine::decode);
+    survives_corruption(&bytes, tidelog_metadata::Machine::decode);
 }
 
 /// These snapshots have the state that the legacy versions keep in sections of their own.
@@ -150,8 +150,8 @@ fn metadata_snapshot_with_tagged_fields() {
     let mut text = String::new();
     for version in [7, 9, 11, 15, 16] {
         let legacy = from_hex(&format!("bytes/metadata_snapshot_v{version}.hex"));
-        let mut machine = metadata::Machine::decode(&legacy).unwrap();
-        let upgrade = |broker: &metadata::Broker| metadata::Command::RegisterBroker {
+        let mut machine = tidelog_metadata::Machine::decode(&legacy).unwrap();
+        let upgrade = |broker: &tidelog_metadata::Broker| tidelog_metadata::Command::RegisterBroker {
             broker: BrokerSpec {
                 id: broker.id,
                 incarnation: broker.incarnation,
@@ -161,7 +161,7 @@ fn metadata_snapshot_with_tagged_fields() {
             },
         };
         let mut commands = Vec::from_iter(machine.brokers().map(upgrade));
-        commands.push(metadata::Command::FinalizeUpgrade { level });
+        commands.push(tidelog_metadata::Command::FinalizeUpgrade { level });
         for command in commands {
             assert!(machine.encode()[0] <= 16, "an older broker must be able to read the snapshot");
             let at = machine.applied().unwrap();
@@ -169,8 +169,8 @@ fn metadata_snapshot_with_tagged_fields() {
             machine.apply(next, &command, Timestamp(0)).reply.unwrap();
         }
         let bytes = machine.encode();
-        assert_eq!((bytes[0], metadata::Machine::decode(&bytes)), (26, Ok(machine)));
-        survives_corruption(&bytes, metadata::Machine::decode);
+        assert_eq!((bytes[0], tidelog_metadata::Machine::decode(&bytes)), (26, Ok(machine)));
+        survives_corruption(&bytes, tidelog_metadata::Machine::decode);
         writeln!(text, "from version {version}\n{}", hex(&bytes)).unwrap();
     }
     check("bytes/metadata_snapshot_v26.hex", &text);
@@ -179,14 +179,14 @@ fn metadata_snapshot_with_tagged_fields() {
 /// The first feature level has only one encoding, the one that older builds use.
 #[test]
 fn the_first_feature_level_is_never_written() {
-    let mut machine = metadata::Machine::new();
+    let mut machine = tidelog_metadata::Machine::new();
     apply_all(&mut machine).for_each(drop);
     assert_eq!(machine.encode()[0], 3);
     let mut raised = machine;
     let level = FeatureLevel(1);
     let at = raised.applied().unwrap();
     let next = LogPosition { term: at.term, index: at.index.next() };
-    let finalize = metadata::Command::FinalizeUpgrade { level };
+    let finalize = tidelog_metadata::Command::FinalizeUpgrade { level };
     let applied = raised.apply(next, &finalize, Timestamp(0));
     assert!(applied.reply.is_ok() && applied.changes.is_empty());
     assert_eq!(raised.encode()[0], 3);
@@ -197,11 +197,11 @@ fn the_first_feature_level_is_never_written() {
 fn metadata_snapshot_of_version_2() {
     let bytes = from_hex("bytes/metadata_snapshot_v2.hex");
     assert_eq!(bytes[0], 2);
-    let machine = metadata::Machine::decode(&bytes).unwrap();
+    let machine = tidelog_metadata::Machine::decode(&bytes).unwrap();
     assert!(machine.brokers().len() > 0);
     assert!(machine.brokers().all(|broker| !broker.is_draining));
     assert!(machine.live_partitions().any(|(_, partition)| partition.voters_at.is_some()));
-    assert_eq!(metadata::Machine::decode(&machine.encode()), Ok(machine));
+    assert_eq!(tidelog_metadata::Machine::decode(&machine.encode()), Ok(machine));
 }
 
 /// A snapshot from a version that could not move partitions.
@@ -209,13 +209,13 @@ fn metadata_snapshot_of_version_2() {
 fn metadata_snapshot_of_version_1() {
     let bytes = from_hex("bytes/metadata_snapshot_v1.hex");
     assert_eq!(bytes[0], 1);
-    let machine = metadata::Machine::decode(&bytes).unwrap();
+    let machine = tidelog_metadata::Machine::decode(&bytes).unwrap();
     assert!(machine.live_partitions().count() > 0);
     for (_, partition) in machine.live_partitions() {
         assert_eq!((partition.voters_at, partition.revision), (None, 0));
         assert!(partition.leaving.is_empty());
     }
-    assert_eq!(metadata::Machine::decode(&machine.encode()), Ok(machine));
+    assert_eq!(tidelog_metadata::Machine::decode(&machine.encode()), Ok(machine));
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn group_snapshot() {
     survives_corruption(&bytes, group::Machine::decode);
 }
 
-fn apply_all(machine: &mut metadata::Machine) -> impl Iterator<Item = metadata::Reply> {
+fn apply_all(machine: &mut tidelog_metadata::Machine) -> impl Iterator<Item = tidelog_metadata::Reply> {
     commands().into_iter().enumerate().map(|(index, command)| {
         let position = LogPosition { term: Term(1), index: LogIndex(index as u64) };
         machine.apply(position, &command, Timestamp(1_700_000_000_000)).reply
@@ -254,7 +254,7 @@ fn apply_all(machine: &mut metadata::Machine) -> impl Iterator<Item = metadata::
 }
 
 /// One command of each kind. All are accepted when applied in order.
-fn commands() -> Vec<metadata::Command> {
+fn commands() -> Vec<tidelog_metadata::Command> {
     let broker = |id: u32, rack: Option<&str>| BrokerSpec {
         id: BrokerId(id),
         incarnation: Incarnation(1),
@@ -262,7 +262,7 @@ fn commands() -> Vec<metadata::Command> {
         addresses: vec![Address { listener: "client".into(), host: "b".into(), port: 7071 }],
         software: None,
     };
-    let create = |topic, name: &str| metadata::Command::CreateTopic {
+    let create = |topic, name: &str| tidelog_metadata::Command::CreateTopic {
         topic,
         name: name.into(),
         partitions: Some(2),
@@ -276,47 +276,47 @@ fn commands() -> Vec<metadata::Command> {
         vec![ConfigChange { key: key.into(), value: value.map(str::to_owned) }]
     };
     vec![
-        metadata::Command::FormCluster {
+        tidelog_metadata::Command::FormCluster {
             cluster: ClusterId(0xabcd),
             level: FeatureLevel::FIRST,
             brokers: vec![broker(1, Some("a")), broker(2, None)],
         },
-        metadata::Command::RegisterBroker { broker: broker(2, Some("b")) },
-        metadata::Command::RenewBroker { broker: BrokerId(2), token: 0x99 },
+        tidelog_metadata::Command::RegisterBroker { broker: broker(2, Some("b")) },
+        tidelog_metadata::Command::RenewBroker { broker: BrokerId(2), token: 0x99 },
         create(TOPIC, "orders"),
         create(other, "old"),
-        metadata::Command::DeleteTopic { topic: other },
-        metadata::Command::SetConfigs {
+        tidelog_metadata::Command::DeleteTopic { topic: other },
+        tidelog_metadata::Command::SetConfigs {
             scope: ConfigScope::Cluster,
             changes: set("segment.bytes", Some("1048576")),
         },
-        metadata::Command::SetConfigs {
+        tidelog_metadata::Command::SetConfigs {
             scope: ConfigScope::Topic(TOPIC),
             changes: set("retention.bytes", None),
         },
-        metadata::Command::ReportLeaders {
+        tidelog_metadata::Command::ReportLeaders {
             reports: vec![LeaderReport {
                 group: RaftGroupId::new(TOPIC, PartitionId(1)),
                 term: Term(4),
                 leader: NodeId::new(2, 2),
             }],
         },
-        metadata::Command::ReportDeleted { node: NodeId::new(1, 1), topics: vec![other] },
-        metadata::Command::AllocateProducerIds { broker: BrokerId(1) },
-        metadata::Command::AddPartitions {
+        tidelog_metadata::Command::ReportDeleted { node: NodeId::new(1, 1), topics: vec![other] },
+        tidelog_metadata::Command::AllocateProducerIds { broker: BrokerId(1) },
+        tidelog_metadata::Command::AddPartitions {
             topic: TOPIC,
             partitions: 5,
             rotation: 2,
             unreachable: vec![BrokerId(2)],
         },
-        metadata::Command::RenewBroker { broker: BrokerId(3), token: 0x98 },
-        metadata::Command::MovePartitions {
+        tidelog_metadata::Command::RenewBroker { broker: BrokerId(3), token: 0x98 },
+        tidelog_metadata::Command::MovePartitions {
             moves: vec![PartitionMove {
                 group: RaftGroupId::new(TOPIC, PartitionId(1)),
                 replicas: vec![BrokerId(3), BrokerId(1)],
             }],
         },
-        metadata::Command::ReportMembers {
+        tidelog_metadata::Command::ReportMembers {
             reports: vec![MembersReport {
                 group: RaftGroupId::new(TOPIC, PartitionId(1)),
                 at: LogPosition { term: Term(4), index: LogIndex(17) },
@@ -324,17 +324,17 @@ fn commands() -> Vec<metadata::Command> {
                 revision: 1,
             }],
         },
-        metadata::Command::ReportLeft {
+        tidelog_metadata::Command::ReportLeft {
             node: NodeId::new(2, 2),
             groups: vec![RaftGroupId::new(TOPIC, PartitionId(2))],
         },
-        metadata::Command::DrainBroker { broker: BrokerId(2), draining: true },
-        metadata::Command::RemoveBroker { broker: BrokerId(2) },
+        tidelog_metadata::Command::DrainBroker { broker: BrokerId(2), draining: true },
+        tidelog_metadata::Command::RemoveBroker { broker: BrokerId(2) },
     ]
 }
 
 /// The commands added with feature levels. All are accepted when applied in order.
-fn commands_of_levels() -> Vec<metadata::Command> {
+fn commands_of_levels() -> Vec<tidelog_metadata::Command> {
     let broker = |id: u32, max: u32| BrokerSpec {
         id: BrokerId(id),
         incarnation: Incarnation(1),
@@ -348,15 +348,15 @@ fn commands_of_levels() -> Vec<metadata::Command> {
     };
     let unsaid = BrokerSpec { software: None, ..broker(2, 2) };
     vec![
-        metadata::Command::FormCluster {
+        tidelog_metadata::Command::FormCluster {
             cluster: ClusterId(0xabcd),
             level: FeatureLevel(2),
             brokers: vec![broker(1, 2), unsaid],
         },
-        metadata::Command::RegisterBroker { broker: broker(1, 3) },
-        metadata::Command::RegisterBroker { broker: broker(2, 3) },
-        metadata::Command::FinalizeUpgrade { level: FeatureLevel(3) },
-        metadata::Command::JoinBroker { token: 0x97 },
+        tidelog_metadata::Command::RegisterBroker { broker: broker(1, 3) },
+        tidelog_metadata::Command::RegisterBroker { broker: broker(2, 3) },
+        tidelog_metadata::Command::FinalizeUpgrade { level: FeatureLevel(3) },
+        tidelog_metadata::Command::JoinBroker { token: 0x97 },
     ]
 }
 
@@ -449,9 +449,9 @@ fn every_type_is_read_in_the_tagged_layout() {
     let samples = [
         pin("group_commands_v1", group::Command::decode),
         pin("group_snapshot_v4", group::Machine::decode),
-        pin("metadata_commands_v1", metadata::Command::decode),
-        pin("metadata_replies_v1", metadata::decode_reply),
-        pin("metadata_snapshot_v16", metadata::Machine::decode),
+        pin("metadata_commands_v1", tidelog_metadata::Command::decode),
+        pin("metadata_replies_v1", tidelog_metadata::decode_reply),
+        pin("metadata_snapshot_v16", tidelog_metadata::Machine::decode),
         pin("mode_commands_v1", partition::ModeCommand::decode),
         pin("partition_command_v1", partition::Command::decode),
         pin("partition_snapshot_v8", partition::Machine::decode),

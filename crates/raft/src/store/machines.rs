@@ -8,7 +8,6 @@ use openraft::EntryPayload;
 use smallvec::SmallVec;
 use tidelog_state::archive::ArchiveCommand;
 use tidelog_state::{group, partition, queue, transaction};
-use tidelog_metadata;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogPosition, Offset, Term};
 use tokio::sync::watch;
@@ -172,18 +171,18 @@ impl Machine for PartitionMachine {
 /// The metadata state machine, which publishes a copy of its state after each batch of changes.
 #[derive(Debug)]
 pub(crate) struct MetadataMachine {
-    state: metadata::Machine,
+    state: tidelog_metadata::Machine,
     changed: bool,
-    published: watch::Sender<Arc<metadata::Machine>>,
+    published: watch::Sender<Arc<tidelog_metadata::Machine>>,
     progress: watch::Sender<Progress>,
 }
 
 impl MetadataMachine {
     pub(crate) fn new(
-        published: watch::Sender<Arc<metadata::Machine>>,
+        published: watch::Sender<Arc<tidelog_metadata::Machine>>,
         progress: watch::Sender<Progress>,
     ) -> Self {
-        Self { state: metadata::Machine::new(), changed: true, published, progress }
+        Self { state: tidelog_metadata::Machine::new(), changed: true, published, progress }
     }
 }
 
@@ -193,7 +192,7 @@ impl Machine for MetadataMachine {
             self.state.pass(entry.position());
             return Ok(Outcome::None);
         };
-        let command = metadata::Command::decode(body).map_err(io::Error::other)?;
+        let command = tidelog_metadata::Command::decode(body).map_err(io::Error::other)?;
         let applied = self.state.apply(entry.position(), &command, *append_time);
         self.changed |= !applied.changes.is_empty() || applied.reply.is_ok();
         Ok(Outcome::Metadata(applied.reply))
@@ -204,7 +203,7 @@ impl Machine for MetadataMachine {
     }
 
     fn restore(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.state = metadata::Machine::decode(bytes).map_err(io::Error::other)?;
+        self.state = tidelog_metadata::Machine::decode(bytes).map_err(io::Error::other)?;
         self.changed = true;
         Ok(())
     }

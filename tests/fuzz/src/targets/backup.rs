@@ -1,6 +1,6 @@
 //! Backup files, as the command line reads them.
 
-use tidelog_commands::backup::rewritten;
+use tidelog_admin::backup::rewritten;
 
 use crate::engine::Target;
 

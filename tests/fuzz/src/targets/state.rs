@@ -5,7 +5,6 @@ use std::fmt::Debug;
 use std::fs;
 
 use tidelog_state::{DecodeError, TaggedLayout, group, partition, queue, transaction};
-use tidelog_metadata;
 
 use super::{variant, verdict};
 use crate::engine::Target;
@@ -47,22 +46,22 @@ pub(super) const PARTITION_SNAPSHOT: Target = target!(
 pub(super) const METADATA_COMMAND: Target = target!(
     "metadata-command",
     golden("metadata_command"),
-    metadata::Command::decode,
-    metadata::Command::encode
+    tidelog_metadata::Command::decode,
+    tidelog_metadata::Command::encode
 );
 
 pub(super) const METADATA_REPLY: Target = target!(
     "metadata-reply",
     golden("metadata_replies"),
-    metadata::decode_reply,
-    metadata::encode_reply
+    tidelog_metadata::decode_reply,
+    tidelog_metadata::encode_reply
 );
 
 pub(super) const METADATA_SNAPSHOT: Target = target!(
     "metadata-snapshot",
     golden("metadata_snapshot"),
-    metadata::Machine::decode,
-    metadata::Machine::encode
+    tidelog_metadata::Machine::decode,
+    tidelog_metadata::Machine::encode
 );
 
 pub(super) const GROUP_COMMAND: Target = target!(

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tidelog_proto::v1::{RestoreOffsetsRequest, RestoreOffsetsResponse};
 use tidelog_state::group::{Command, Group, Machine, OffsetChange};
-use tidelog_metadata;
 use tidelog_state::ClusterId;
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
 use tokio::time::Instant;
@@ -138,7 +137,7 @@ fn limited(
     group: &Group,
     survey: &Survey,
     rewind: &Rewind,
-    machine: &metadata::Machine,
+    machine: &tidelog_metadata::Machine,
 ) -> Vec<OffsetChange> {
     let earlier = rewind.offsets(name);
     let offsets = group.offsets().filter_map(|(&(topic, partition), committed)| {

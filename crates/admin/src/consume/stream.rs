@@ -1,0 +1,102 @@
+//! Copies records from a reader to stdout.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::process::ExitCode;
+use std::task::Poll;
+
+use tidelog_client::{ErrorCode, ReadError, ReadRecord};
+use tidelog_terminal::record::{Consumed, Content};
+use tidelog_terminal::{Failure, Interrupt, Outcomes, chain};
+
+use super::bounded::BoundedReader;
+use super::sink::Sink;
+
+/// Prints records until the reader ends, `number` records are printed, or a signal arrives. If
+/// reading a partition fails, this stops immediately. With `to_end`, it first finishes reading the
+/// other partitions.
+///
+/// To batch its writes, this flushes `sink` only when it has to wait for more records, and at the
+/// end.
+pub(crate) async fn print_records(
+    mut reader: BoundedReader,
+    mut sink: Sink,
+    number: Option<u64>,
+    to_end: bool,
+    interrupt: &mut Interrupt,
+) -> Result<ExitCode, Failure> {
+    let mut outcomes = Outcomes::default();
+    let mut left = number.unwrap_or(u64::MAX);
+    while left > 0 {
+        if interrupt.is_requested() {
+            if to_end {
+                outcomes.fail(Failure::new("interrupted before reaching --until"));
+            }
+            break;
+        }
+        let received = {
+            let mut receive = pin!(reader.recv());
+            match poll_fn(|context| Poll::Ready(receive.as_mut().poll(context))).await {
+                Poll::Ready(received) => received,
+                Poll::Pending => {
+                    sink.flush()?;
+                    let Some(received) = interrupt.race(receive).await else { continue };
+                    received
+                }
+            }
+        };
+        match received {
+            Ok(Some(record)) => {
+                sink.print(consumed(record)).await?;
+                outcomes.succeed();
+                left -= 1;
+            }
+            Ok(None) => break,
+            Err(error) => {
+                outcomes.fail(error.into());
+                if !to_end {
+                    break;
+                }
+            }
+        }
+    }
+    sink.flush()?;
+    outcomes.finish()
+}
+
+/// Converts a record from the client library into the type that the CLI prints and exports.
+pub(crate) fn consumed(record: ReadRecord) -> Consumed {
+    let headers = record.headers.into_iter();
+    Consumed {
+        topic: record.topic,
+        partition: record.partition,
+        offset: record.offset,
+        timestamp: record.timestamp,
+        content: Content {
+            key: record.key,
+            value: record.value,
+            headers: headers.map(|header| (header.name.to_string(), header.value)).collect(),
+        },
+    }
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        let failure = Self::new(chain(&error));
+        match error {
+            ReadError::OffsetOutOfRange { .. } => failure
+                .code(Some(ErrorCode::OffsetOutOfRange))
+                .next_step("read from the earliest offset: --from start"),
+            ReadError::Unavailable { .. } => {
+                failure.next_step("check `tidelog cluster health`, then try again")
+            }
+            ReadError::Gap { .. } | ReadError::Corrupt { .. } => {
+                failure.next_step("this indicates corruption or a bug: check the broker logs")
+            }
+            ReadError::Client { partition, source } if source.is_access_denied() => {
+                Self::from(*source).at(|message| format!("{partition} cannot be read: {message}"))
+            }
+            _ => failure,
+        }
+    }
+}

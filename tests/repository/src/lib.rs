@@ -1,0 +1,9 @@
+//! Tests of the repository rather than of the binary: the crate layering, the packaging and the
+//! documentation.
+
+#![cfg(test)]
+
+mod arrows;
+mod cli_page;
+mod docs;
+mod packaging;
