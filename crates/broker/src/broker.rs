@@ -5,22 +5,21 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tidelog_core::features::Internals;
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
 use tidelog_core::config::{Config, HostPort};
-use tidelog_core::{
-    Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, RunError, StartError, Tls,
-    limits,
-};
+use tidelog_core::{Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, RunError, StartError, Tls, limits};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
+use crate::features::{self, Assembly};
 use crate::listener::Acceptor;
 use crate::listener::slots::Slots;
-use crate::{amqp, console, grpc, http, kafka, registry, sqs};
+use crate::http;
 
 /// How often a stopping broker checks whether the client calls in progress have ended.
 const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -138,9 +137,10 @@ impl Broker {
         let mut monitoring = accept(Endpoint::Http.into(), monitoring, Arc::clone(&monitors));
         // Ask the cluster for a broker id only after all local checks have passed, so that a failed
         // start does not waste an id.
+        let features = Box::new(Assembly::new(&config));
         let core = tokio::select! {
             biased;
-            core = data_dir.core(config, env, authorizer, tls) => core?,
+            core = data_dir.core(config, env, authorizer, tls, features) => core?,
             // Answer liveness probes while waiting for the id. Otherwise a supervisor would restart
             // the broker.
             () = http::serve(None, &mut monitoring) => unreachable!("it serves forever"),
@@ -153,11 +153,12 @@ impl Broker {
         info!(?config, "effective configuration");
 
         let mut listeners = JoinSet::new();
-        listeners.spawn(grpc::serve_clients(&core, client));
+        listeners.spawn(tidelog_grpc::serve_clients(Arc::clone(&core), client));
         for acceptor in optional {
             listeners.spawn(serve_optional(Arc::clone(&core), acceptor));
         }
-        listeners.spawn(grpc::serve_peers(&core, internal));
+        let services = features::add_peer_services(&core, tidelog_grpc::forwardable());
+        listeners.spawn(tidelog_grpc::serve_peers(core.peer_session(), services, internal));
         let monitored = Some(Arc::clone(&core));
         listeners.spawn(async move { http::serve(monitored, &mut monitoring).await });
 
@@ -326,20 +327,17 @@ async fn bind_networks(
     Ok(listeners)
 }
 
-async fn serve_optional(core: Arc<Core>, acceptor: Acceptor) {
-    let name = acceptor.id().endpoint;
-    match name {
-        Endpoint::Client => grpc::serve_clients(&core, acceptor).await,
-        Endpoint::Kafka => acceptor.serve_each(core, kafka::serve).await,
-        Endpoint::Amqp => amqp::serve(core, acceptor).await,
-        Endpoint::Sqs => {
-            let tasks = sqs::MoveTasks::default();
-            acceptor.serve_each(core, move |core, it| sqs::serve(core, tasks.clone(), it)).await;
-        }
-        Endpoint::Registry => acceptor.serve_each(core, registry::serve).await,
-        Endpoint::Console => console::serve(core, acceptor).await,
-        _ => unreachable!("the {name} listener is not optional"),
-    }
+fn serve_optional(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, ()> {
+    let serve = match acceptor.id().endpoint {
+        Endpoint::Client => tidelog_grpc::serve_clients,
+        Endpoint::Kafka => tidelog_kafka::serve,
+        Endpoint::Amqp => tidelog_amqp::serve,
+        Endpoint::Sqs => tidelog_sqs::serve,
+        Endpoint::Registry => tidelog_registry_rest::serve,
+        Endpoint::Console => tidelog_console::serve,
+        name @ (Endpoint::Internal | Endpoint::Http) => unreachable!("the {name} listener is not optional"),
+    };
+    serve(core, acceptor)
 }
 
 /// Waits until `deadline` for client calls to end, then closes the connections that are still open.

@@ -12,14 +12,13 @@ use tidelog_types::{ErrorCode, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::activity::Activity;
-use crate::audit_writer;
+use crate::features::Features;
+use crate::{audit_writer, ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls, limits};
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::clients::Clients;
-use crate::cluster::Cluster;
-use crate::cluster::Phase;
-use crate::config::{AuthorizationMode, Config};
+use crate::cluster::{Cluster, Phase};
+use crate::config::Config;
 use crate::controller::replacement::Replacements;
 use crate::counters::Counters;
 use crate::environment::Environment;
@@ -30,29 +29,22 @@ use crate::index::{self, Index};
 use crate::key_placement::PlacementChecks;
 use crate::limits::budget::Budget;
 use crate::limits::fair::Counts;
-use crate::mirror::MirrorRuntime;
 use crate::operations::raise;
 use crate::operations::stop_reservation::StopReservation;
 use crate::partition::DecompressionBudget;
 use crate::queue_readers::Readers;
-use crate::queues::QueueRuntime;
-use crate::schemas::ParsedSchemas;
 use crate::security::Security;
-use crate::tiering::{TieringRuntime, upload_redriven};
 use crate::transactions::coordinator::Completions;
-use crate::{
-    ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls,
-    limits, metrics,
-};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 ///
-/// The state of each feature is [`Opaque`], which keeps the build short.
+/// The state of each part is [`Opaque`], which keeps the build short.
 #[derive(Debug)]
 pub struct Core {
     pub(crate) config: Config,
     pub(crate) env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
+    pub(crate) features: Box<dyn Features>,
     pub(crate) security: Opaque<Security>,
     pub(crate) tls: Opaque<Tls>,
     pub(crate) handshake: Opaque<Arc<Handshake>>,
@@ -77,12 +69,6 @@ pub struct Core {
     pub(crate) stop_reservation: StopReservation,
     /// The tasks that finish decided transactions.
     pub(crate) completions: Opaque<Completions>,
-    /// The tasks and counters of queues.
-    pub(crate) queues: Opaque<QueueRuntime>,
-    /// The sources and the progress of mirrors.
-    pub(crate) mirrors: Opaque<MirrorRuntime>,
-    /// The tasks and the problems of tiered storage.
-    pub(crate) tiering: Opaque<TieringRuntime>,
     /// The index of records by key and id.
     pub(crate) index: Opaque<Index>,
     /// The tasks that decide conditional and deduplicated appends.
@@ -91,10 +77,6 @@ pub struct Core {
     pub(crate) placement_checks: Opaque<PlacementChecks>,
     /// The connections that read the topics of queues.
     pub(crate) queue_readers: Opaque<Readers>,
-    /// The schemas that were parsed recently.
-    pub(crate) schemas: Opaque<Arc<ParsedSchemas>>,
-    /// The samples for the console.
-    pub(crate) activity: Opaque<Activity>,
     pub(crate) clients: Opaque<Arc<Clients>>,
     client_memory: Arc<ClientMemory>,
     pub(crate) counts: Counts,
@@ -128,6 +110,7 @@ impl Core {
         identity: Option<Identity>,
         authorizer: Arc<dyn Authorizer>,
         tls: Tls,
+        features: Box<dyn Features>,
     ) -> Arc<Self> {
         let handshake = Arc::new(Handshake::new(&config, env.software.levels, identity.as_ref()));
         let (in_flight, fetched) = (config.limits.in_flight_bytes, config.limits.fetch_bytes);
@@ -139,12 +122,11 @@ impl Core {
         let client_memory =
             ClientMemory::new(client_bytes, Arc::clone(fetched.budget()), Arc::clone(&limits));
         Arc::new(Self {
-            mirrors: Opaque::new(MirrorRuntime::new(&config.mirror)),
-            tiering: Opaque::new(TieringRuntime::new(&config.remote)),
             counts: Counts::new(&config),
             config,
             env,
             authorizer,
+            features,
             security: Opaque::new(Security::new(&limits)),
             tls: Opaque::new(tls),
             raft: Opaque::new(watch::Sender::new(
@@ -161,13 +143,10 @@ impl Core {
             lags: Opaque::default(),
             stop_reservation: StopReservation::default(),
             completions: Opaque::default(),
-            queues: Opaque::default(),
             index: Opaque::default(),
             gates: Opaque::default(),
             placement_checks: Opaque::default(),
             queue_readers: Opaque::default(),
-            schemas: Opaque::default(),
-            activity: Opaque::default(),
             clients: Opaque::default(),
             in_flight: Pool::new(Limit::InFlightBytes, in_flight.bytes()),
             fetch_sessions: FetchSessions::new(Arc::clone(&client_memory)),
@@ -294,32 +273,9 @@ impl Core {
         self.node.get().map_or_else(|| self.env.node.clock.now(), Node::now)
     }
 
-    /// Backs up a queue's topic that has taken dead letters back, if it is tiered.
-    pub(crate) async fn upload_redriven(
-        self: &Arc<Self>,
-        cluster: &Arc<Cluster>,
-        topic: tidelog_types::TopicId,
-    ) {
-        upload_redriven(self, cluster, topic).await;
-    }
-
     /// The effective configuration.
     pub const fn config(&self) -> &Config {
         &self.config
-    }
-
-    /// Whether the console answers requests for `host`, a name or an address without a port.
-    ///
-    /// While anonymous clients have access, it answers only to known names. Otherwise a web page
-    /// could point a name of its own at the broker, and use it from the visitor's browser.
-    pub fn is_console_host(&self, host: &str) -> bool {
-        let settings = &self.config;
-        let bound = settings.console.bind.as_ref().map(|bind| bind.host.as_str());
-        let mut names =
-            [Some("localhost"), bound, settings.console.host.as_deref()].into_iter().flatten();
-        (self.authorization() == AuthorizationMode::Enforce && !settings.security.anonymous_clients)
-            || host.parse::<std::net::IpAddr>().is_ok()
-            || names.any(|name| name.eq_ignore_ascii_case(host))
     }
 
     /// The counters of the Kafka listener.
@@ -351,12 +307,6 @@ impl Core {
     /// account.
     pub const fn client_memory(&self) -> &Arc<ClientMemory> {
         &self.client_memory
-    }
-
-    /// The metrics, in Prometheus' text format.
-    #[inline(never)]
-    pub fn metrics(&self) -> BoxFuture<'_, String> {
-        Box::pin(metrics::page(self))
     }
 
     /// Reports the broker as not ready, transfers leadership within `timeout`, and stops Raft.

@@ -26,7 +26,8 @@ use crate::{Account, ClientMemory, Core, Error};
 /// An [`Authenticator`](crate::Authenticator) opens the sessions of clients.
 #[derive(Clone, Debug)]
 pub struct Session {
-    pub(crate) core: Arc<Core>,
+    /// The broker that serves the caller.
+    pub core: Arc<Core>,
     pub(crate) login: Arc<Login>,
     caller: Arc<Caller>,
     origin: Origin,
@@ -56,7 +57,7 @@ enum Verdict {
 impl Core {
     /// Opens a session for a caller on the internal listener, which is trusted.
     #[must_use]
-    pub fn peer_session(self: &Arc<Self>) -> Session {
+    pub(crate) fn peer_session(self: &Arc<Self>) -> Session {
         let caller = Arc::new(Caller::new(Principal::Broker, Endpoint::Internal));
         Session {
             core: Arc::clone(self),

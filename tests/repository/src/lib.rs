@@ -4,6 +4,6 @@
 #![cfg(test)]
 
 mod arrows;
-mod cli_page;
 mod docs;
 mod packaging;
+mod pages;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tidelog_amqp_wire::{ReplyCode, Table, Value};
-use tidelog_core::queues::{Binding, DeadLetterTarget, Destination, Exchange, ExchangeKind, HeaderMatch, Overflow, Queue, QueueSettings};
+use tidelog_queues::{Binding, DeadLetterTarget, Destination, Exchange, ExchangeKind, HeaderMatch, Overflow, Queue, QueueSettings};
 
 use super::fault::Fault;
 

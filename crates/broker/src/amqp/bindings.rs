@@ -4,7 +4,7 @@
 //! nothing, but as in RabbitMQ they tell two bindings with the same key apart.
 
 use tidelog_amqp_wire::{Table, Value};
-use tidelog_core::queues::{Binding, Destination, ExchangeKind, QualifiedName, Queues};
+use tidelog_queues::{Binding, Destination, ExchangeKind, QualifiedName, Queues};
 
 use super::arguments;
 use super::fault::Fault;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use futures_util::stream::StreamExt;
 use tidelog_amqp_wire::{Frame, Method, Payload, ReplyCode};
-use tidelog_core::queues::ConsumerEvent;
+use tidelog_queues::ConsumerEvent;
 use tidelog_core::{Authenticator, Core, Error, Limit, limits};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};

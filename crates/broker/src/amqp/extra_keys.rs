@@ -2,7 +2,6 @@
 
 use tidelog_amqp_wire::{Properties, Value};
 use tidelog_core::limits::{EXTRA_KEY_WORDS_MAX, EXTRA_KEYS_MAX};
-use tidelog_core::queues;
 use tidelog_proto::v1::{Record, RecordHeader};
 
 use super::fault::Fault;
@@ -45,7 +44,7 @@ impl ExtraKeys {
     /// Stores the keys of `CC`, which also route the record as a dead letter.
     pub(super) fn store_in(&self, record: &mut Record) {
         record.headers.extend(self.copies.iter().map(|key| RecordHeader {
-            name: queues::CC.to_owned(),
+            name: tidelog_queues::CC.to_owned(),
             value: Some(key.clone().into()),
         }));
     }

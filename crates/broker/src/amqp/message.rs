@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tidelog_amqp_wire::{Properties, Table, Value};
-use tidelog_core::queues::{Death, EXCHANGE, QueueHandle, ROUTING_KEY, deaths, header, is_made_up, text_header};
+use tidelog_queues::{Death, EXCHANGE, QueueHandle, ROUTING_KEY, deaths, header, is_made_up, text_header};
 use tidelog_core::{Error, invalid};
 use tidelog_proto::v1::{QueueDelivery, Record, RecordHeader};
 use tidelog_types::{event, queue};

@@ -2,7 +2,7 @@
 //!
 //! One task serves each connection. After the `handshake`, `connection` handles one event at a time:
 //! a frame, the records of a consumer, or the result of a publish. It passes each to its `channel`,
-//! which calls [`tidelog_core::queues`]. `transport` reads and writes the socket, `message` converts
+//! which calls [`tidelog_queues`]. `transport` reads and writes the socket, `message` converts
 //! between messages and records, and `arguments` between declarations and settings.
 //!
 //! # Invariants

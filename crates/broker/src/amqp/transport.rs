@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use tidelog_amqp_wire::{FRAME_BYTES_MIN, Frame, Method, PROTOCOL_HEADER, write_content, write_heartbeat};
-use tidelog_core::queues::{Action, Held};
+use tidelog_queues::{Action, Held};
 use tidelog_core::{BoxedIo, limits};
 use tidelog_types::sync::MutexExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};

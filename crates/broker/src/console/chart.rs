@@ -1,7 +1,7 @@
 //! Computes the SVG paths of charts. They are drawn in a box of 100 by 100, which the page stretches.
 
 use serde_json::{Value, json};
-use tidelog_core::activity::SAMPLE_INTERVAL;
+use tidelog_activity::SAMPLE_INTERVAL;
 use tidelog_types::Timestamp;
 
 /// The periods that a chart can show, in minutes. It takes the shortest that holds all samples.

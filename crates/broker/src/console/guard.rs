@@ -1,5 +1,7 @@
 //! Protects the console from other web sites that the user's browser has open.
 
+use tidelog_core::config::AuthorizationMode;
+use tidelog_core::Core;
 use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, HOST};
 use axum::http::uri::Authority;
@@ -26,7 +28,7 @@ pub(super) async fn protect(request: Request, next: Next) -> Response {
     let authority = text(headers, HOST.as_str()).unwrap_or_default();
     let host = authority.parse::<Authority>().ok();
     let host = host.as_ref().map_or("", |it| it.host().trim_matches(['[', ']']));
-    let mut response = if !state.console.core.is_console_host(host) {
+    let mut response = if !is_console_host(&state.console.core, host) {
         let message =
             "unknown host: use an IP address or localhost, or set listener.console.host\n";
         (StatusCode::MISDIRECTED_REQUEST, message).into_response()
@@ -41,6 +43,20 @@ pub(super) async fn protect(request: Request, next: Next) -> Response {
     }
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
+}
+
+/// Whether the console answers requests for `host`, a name or an address without a port.
+///
+/// While anonymous clients have access, it answers only to known names. Otherwise a web page
+/// could point a name of its own at the broker, and use it from the visitor's browser.
+fn is_console_host(core: &Core, host: &str) -> bool {
+    let settings = core.config();
+    let bound = settings.console.bind.as_ref().map(|bind| bind.host.as_str());
+    let mut names =
+        [Some("localhost"), bound, settings.console.host.as_deref()].into_iter().flatten();
+    (core.authorization() == AuthorizationMode::Enforce && !settings.security.anonymous_clients)
+        || host.parse::<std::net::IpAddr>().is_ok()
+        || names.any(|name| name.eq_ignore_ascii_case(host))
 }
 
 /// Another site may link to a page, and nothing more. Browsers send `Sec-Fetch-Site` only to TLS and

@@ -111,7 +111,7 @@ with_unary_rpcs! {
     async fn work(&self, request: Request<Streaming<v1::WorkRequest>>) -> Reply<Responses<v1::WorkResponse>> {
         let session = session_of(request.extensions());
         let (first, requests) = split_first(request.into_inner()).await?;
-        let responses = session.work(first.unwrap_or_default(), requests).await?;
+        let responses = session.queues().work(first.unwrap_or_default(), requests).await?;
         Ok(Response::new(responses.map_err(Status::from).boxed()))
     }
 }
@@ -121,7 +121,7 @@ with_unary_rpcs! {
 
     async fn watch(&self, request: Request<v1::KeyWatchRequest>) -> Reply<Responses<v1::KeyWatchResponse>> {
         let session = session_of(request.extensions());
-        let responses = session.watch_keys(request.into_inner()).await?;
+        let responses = tidelog_keys::watch_keys(&session, request.into_inner()).await?;
         Ok(Response::new(responses.map_err(Status::from).boxed()))
     }
 }

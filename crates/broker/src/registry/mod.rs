@@ -18,22 +18,20 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{
-    AUTHORIZATION, CONTENT_TYPE, ORIGIN, USER_AGENT, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
-};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN, USER_AGENT, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
 use hyper::http::request::Parts;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tidelog_auth::Credentials;
-use tidelog_core::schemas::RegistryError;
+use tidelog_registry::RegistryError;
 use tidelog_core::{Authenticator, Core, Error};
 use tidelog_types::schema::SCHEMA_BYTES_MAX;
 use tracing::debug;
 
 use self::request::Request;
-pub use self::routes::registry_routes;
 use crate::listener::{Accepted, http1};
+pub use self::routes::registry_routes;
 
 /// The largest request. Escaping a schema as a JSON string can multiply its size.
 const REQUEST_BYTES_MAX: usize = 3 * SCHEMA_BYTES_MAX;

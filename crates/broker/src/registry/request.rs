@@ -7,8 +7,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tidelog_core::Session;
-use tidelog_core::schemas::has_no_rules;
-use tidelog_core::schemas::{Deleted, Import, Problem};
+use tidelog_registry::{has_no_rules, Deleted, Import, Problem};
 use tidelog_proto::v1;
 use tidelog_types::schema::SchemaId;
 

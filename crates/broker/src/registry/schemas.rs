@@ -1,7 +1,7 @@
 //! The handlers that find schemas by id, and the JSON form of a schema.
 
+use tidelog_registry::{Registry, Deleted, Problem, Schema, Version};
 use serde_json::{Value, json};
-use tidelog_core::schemas::{Deleted, Problem, Schema, Version};
 use tidelog_types::TopicId;
 use tidelog_types::schema::{SchemaFormat, SchemaId};
 
@@ -25,7 +25,7 @@ pub(super) async fn contexts(_: &Request) -> Outcome {
 }
 
 pub(super) async fn list(request: &Request) -> Outcome {
-    let all = request.session.schemas().list(prefix(request), request.deleted()).await?;
+    let all = Registry::of(&request.session).list(prefix(request), request.deleted()).await?;
     let latest_only = request.flag("latestOnly");
     let subjects = all.chunk_by(|a, b| a.subject == b.subject);
     let page =
@@ -61,7 +61,7 @@ pub(super) async fn versions(request: &Request) -> Outcome {
 }
 
 async fn shown_uses(request: &Request) -> Result<impl Iterator<Item = Version>, Failure> {
-    let (registry, deleted) = (request.session.schemas(), request.deleted());
+    let (registry, deleted) = (Registry::of(&request.session), request.deleted());
     // Unlike the schema itself, its uses can change.
     registry.catch_up().await;
     Ok(uses(request)
@@ -72,7 +72,7 @@ async fn shown_uses(request: &Request) -> Result<impl Iterator<Item = Version>, 
 
 /// The versions that have the schema whose id or GUID is in the path.
 async fn uses(request: &Request) -> Result<Vec<Version>, Failure> {
-    let (registry, missing) = (request.session.schemas(), || {
+    let (registry, missing) = (Registry::of(&request.session), || {
         Problem::SchemaNotFound.because("the schema's id is malformed")
     });
     Ok(match request.param("{guid}") {
@@ -98,7 +98,7 @@ pub(super) async fn formatted(request: &Request, version: &Version) -> Result<St
     {
         return Ok(version.schema.text.clone());
     }
-    Ok(request.session.schemas().with_parsed(&version.schema, Schema::serialized).await?)
+    Ok(Registry::of(&request.session).with_parsed(&version.schema, Schema::serialized).await?)
 }
 
 pub(super) fn version_json(version: &Version, text: String) -> Value {

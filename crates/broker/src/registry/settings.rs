@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use tidelog_registry::{Registry, has_no_rules, Problem, Setting};
 use serde_json::{Value, json};
-use tidelog_core::schemas::has_no_rules;
-use tidelog_core::schemas::{Problem, Setting};
 use tidelog_types::schema::{Compatibility, RegistryMode, UnknownWord};
 
 use super::request::Request;
 use super::{Failure, Outcome, Reply};
 
 pub(super) async fn config(request: &Request) -> Outcome {
-    let (own, level, _) = request.session.schemas().settings(request.param("{subject}")).await?;
+    let (own, level, _) = Registry::of(&request.session).settings(request.param("{subject}")).await?;
     if own.compatibility.is_none() && wants_own(request) {
         return Err(Problem::CompatibilityNotSet
             .because("the subject has no compatibility level of its own")
@@ -29,7 +28,7 @@ pub(super) async fn set_config(request: &Request) -> Outcome {
             configure(request, Setting::Compatibility(Some(level))).await?;
             level
         }
-        None => request.session.schemas().settings_to_change(request.param("{subject}")).await?.1,
+        None => Registry::of(&request.session).settings_to_change(request.param("{subject}")).await?.1,
     };
     Ok(Reply::Json(json!({"compatibility": level.name()})))
 }
@@ -37,13 +36,13 @@ pub(super) async fn set_config(request: &Request) -> Outcome {
 /// Responds with the removed level.
 pub(super) async fn delete_config(request: &Request) -> Outcome {
     let (_, level, _) =
-        request.session.schemas().settings_to_change(request.param("{subject}")).await?;
+        Registry::of(&request.session).settings_to_change(request.param("{subject}")).await?;
     configure(request, Setting::Compatibility(None)).await?;
     Ok(Reply::Json(json!({"compatibilityLevel": level.name()})))
 }
 
 pub(super) async fn mode(request: &Request) -> Outcome {
-    let (own, _, mode) = request.session.schemas().settings(request.param("{subject}")).await?;
+    let (own, _, mode) = Registry::of(&request.session).settings(request.param("{subject}")).await?;
     if own.mode.is_none() && wants_own(request) {
         return Err(Problem::ModeNotSet.because("the subject has no mode of its own").into());
     }
@@ -60,7 +59,7 @@ pub(super) async fn set_mode(request: &Request) -> Outcome {
 /// Responds with the removed mode.
 pub(super) async fn delete_mode(request: &Request) -> Outcome {
     let (_, _, mode) =
-        request.session.schemas().settings_to_change(request.param("{subject}")).await?;
+        Registry::of(&request.session).settings_to_change(request.param("{subject}")).await?;
     configure(request, Setting::Mode(None)).await?;
     Ok(Reply::Json(json!({"mode": mode.name()})))
 }
@@ -71,8 +70,7 @@ fn wants_own(request: &Request) -> bool {
 
 async fn configure(request: &Request, setting: Setting) -> Result<(), Failure> {
     Ok(request
-        .session
-        .schemas()
+        .Registry::of(session)
         .configure(request.param("{subject}"), setting, request.flag("force"))
         .await?)
 }

@@ -1,14 +1,14 @@
 //! The handlers for subjects and their versions.
 
+use tidelog_registry::{Registry, Deleted, Problem, Version};
 use serde_json::json;
-use tidelog_core::schemas::{Deleted, Problem, Version};
 
 use super::request::Request;
 use super::schemas::{formatted, prefix, version_json};
 use super::{Failure, Outcome, Reply};
 
 pub(super) async fn list(request: &Request) -> Outcome {
-    let all = request.session.schemas().list(prefix(request), request.deleted()).await?;
+    let all = Registry::of(&request.session).list(prefix(request), request.deleted()).await?;
     let is_shown = |versions: &&[Version]| {
         !request.flag("deletedOnly") || versions.iter().all(|it| it.is_deleted)
     };
@@ -17,7 +17,7 @@ pub(super) async fn list(request: &Request) -> Outcome {
 }
 
 pub(super) async fn versions(request: &Request) -> Outcome {
-    let versions = request.session.schemas().versions(request.subject(), request.deleted()).await?;
+    let versions = Registry::of(&request.session).versions(request.subject(), request.deleted()).await?;
     let shown = versions.iter().filter(|it| it.is_deleted || !request.flag("deletedOnly"));
     Ok(Reply::Json(json!(request.page(shown.map(|it| it.number)))))
 }
@@ -31,22 +31,22 @@ pub(super) async fn text(request: &Request) -> Outcome {
 }
 
 pub(super) async fn referenced_by(request: &Request) -> Outcome {
-    let ids = request.session.schemas().referring_to(&find(request).await?)?;
+    let ids = Registry::of(&request.session).referring_to(&find(request).await?)?;
     Ok(Reply::Json(json!(request.page(ids.iter().map(|id| id.0)))))
 }
 
 pub(super) async fn look_up(request: &Request) -> Outcome {
-    let (registry, (schema, _)) = (request.session.schemas(), request.schema()?);
+    let (registry, (schema, _)) = (Registry::of(&request.session), request.schema()?);
     reply(request, &registry.look_up(request.subject(), &schema, request.deleted()).await?).await
 }
 
 pub(super) async fn register(request: &Request) -> Outcome {
-    let (registry, (schema, import)) = (request.session.schemas(), request.schema()?);
+    let (registry, (schema, import)) = (Registry::of(&request.session), request.schema()?);
     reply(request, &registry.register(request.subject(), &schema, import).await?).await
 }
 
 pub(super) async fn check(request: &Request) -> Outcome {
-    let (registry, (schema, _)) = (request.session.schemas(), request.schema()?);
+    let (registry, (schema, _)) = (Registry::of(&request.session), request.schema()?);
     let against = request.param("{version}").map(|_| request.version()).transpose()?;
     let reasons =
         registry.check(request.subject(), &schema, against.map(|it| it.unwrap_or(0))).await?;
@@ -59,15 +59,14 @@ pub(super) async fn check(request: &Request) -> Outcome {
 
 pub(super) async fn delete(request: &Request) -> Outcome {
     let versions = request
-        .session
-        .schemas()
+        .Registry::of(session)
         .delete(request.subject(), None, request.flag("permanent"))
         .await?;
     Ok(Reply::Json(json!(versions)))
 }
 
 pub(super) async fn delete_version(request: &Request) -> Outcome {
-    let (registry, is_permanent) = (request.session.schemas(), request.flag("permanent"));
+    let (registry, is_permanent) = (Registry::of(&request.session), request.flag("permanent"));
     let number = match request.version()? {
         Some(number) => number,
         // After the soft deletion, "latest" would be the version before the one that was meant.
@@ -84,8 +83,7 @@ pub(super) async fn delete_version(request: &Request) -> Outcome {
 
 async fn find(request: &Request) -> Result<Version, Failure> {
     Ok(request
-        .session
-        .schemas()
+        .Registry::of(session)
         .version(request.subject(), request.version()?, request.deleted())
         .await?)
 }

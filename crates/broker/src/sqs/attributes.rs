@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tidelog_core::Core;
-use tidelog_core::queues::{DeadLetterTarget, QueueSettings};
+use tidelog_queues::{DeadLetterTarget, QueueSettings};
 
 use super::failure::Failure;
 use super::{arn, name_in_arn, protection};

@@ -7,16 +7,11 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tidelog_auth::token::TokenHash;
-use tidelog_core::queues::{
-    Access, Action, QueueHandle, ReceiveOptions, SettleOutcome, set_header,
-};
+use tidelog_queues::{Access, Action, QueueHandle, ReceiveOptions, SettleOutcome, set_header};
 use tidelog_proto::v1::Record;
 use tidelog_types::queue;
 
-use super::attributes::{
-    DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, VISIBILITY_SECONDS_MAX, WAIT_SECONDS_MAX, stored,
-    stored_number,
-};
+use super::attributes::{DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, VISIBILITY_SECONDS_MAX, WAIT_SECONDS_MAX, stored, stored_number};
 use super::failure::Failure;
 use super::queues::is_identifier;
 use super::record::{self, Attributes, MessageIds, WireAttribute};

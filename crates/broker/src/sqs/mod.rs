@@ -39,15 +39,15 @@ use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tidelog_auth::Credentials;
-use tidelog_core::queues::{Access, QualifiedName, QueueHandle, Queues};
+use tidelog_queues::{Access, QualifiedName, QueueHandle, Queues};
 use tidelog_core::{Authenticator, BoxedIo, Core};
 use tracing::debug;
 
 use self::failure::Failure;
-pub(crate) use self::move_tasks::MoveTasks;
 use self::protocol::{Parameters, Protocol};
 use self::record::MessageIds;
 use crate::listener::{Accepted, http1};
+pub(crate) use self::move_tasks::MoveTasks;
 
 /// The account and the region in queue URLs and ARNs. Clients expect both, but Tidelog has neither.
 const ACCOUNT: &str = "000000000000";

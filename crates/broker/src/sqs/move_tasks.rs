@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidelog_core::queues::{Access, QueueHandle, QueueId, RedriveLimit, Redriven};
+use tidelog_queues::{Access, QueueHandle, QueueId, RedriveLimit, Redriven};
 use tidelog_types::Timestamp;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep_until};

@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 use tidelog_core::config::AuthorizationMode;
-use tidelog_core::queues::RedriveSources;
+use tidelog_queues::RedriveSources;
 
 use super::failure::Failure;
 use super::name_in_arn;

@@ -2,9 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidelog_core::queues::{
-    Access, DeadLetterTarget, NewQueue, QualifiedName, QueueHandle, QueueSettings,
-};
+use tidelog_queues::{Access, DeadLetterTarget, NewQueue, QualifiedName, QueueHandle, QueueSettings};
 
 use super::attributes::{self, Attributes};
 use super::failure::Failure;

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
-use tidelog_core::queues::{Queue, QueueId, header, set_header, text_header};
+use tidelog_queues::{Queue, QueueId, header, set_header, text_header};
 use tidelog_proto::v1::{QueueDelivery, Receipt, Record};
 use tidelog_types::queue;
 

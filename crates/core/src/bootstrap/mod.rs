@@ -23,15 +23,15 @@ use futures_util::future::BoxFuture;
 use tidelog_log::disk::{DataLock, LockError};
 use tidelog_types::BrokerId;
 
+use crate::features::Features;
 use self::formation::{Bootstrapped, bootstrap};
 use self::handshake::Handshake;
 use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::environment::{Environment, create_dir_all};
-use crate::identity;
+use crate::{identity, Core, Tls};
 use crate::identity::{Identity, IdentityError};
 use crate::startup_error::{FormationError, StartError};
-use crate::{Core, Tls};
 
 /// An open data directory. It stays locked until this is dropped.
 #[derive(Debug)]
@@ -58,6 +58,7 @@ impl DataDir {
         env: Environment,
         authorizer: Arc<dyn Authorizer>,
         tls: Tls,
+        features: Box<dyn Features>,
     ) -> BoxFuture<'_, Result<Arc<Core>, StartError>> {
         Box::pin(async move {
             let mut identity = self.identity.clone();
@@ -67,7 +68,7 @@ impl DataDir {
                 }
                 config.broker_id = identity.as_ref().map(|identity| identity.node().broker.0);
             }
-            Ok(Core::new(config, env, identity, authorizer, tls))
+            Ok(Core::new(config, env, identity, authorizer, tls, features))
         })
     }
 }

@@ -24,11 +24,10 @@ use crate::cluster::view::View;
 use crate::cluster::{Cluster, Phase, connectivity};
 use crate::config::{Config, HostPort};
 use crate::controller::{balancer, voters};
-use crate::core::Core;
+use crate::{Core, security, audit_writer, groups, transactions};
 use crate::identity::Identity;
 use crate::operations::raise;
 use crate::replicas::{leaders, reassignment, reconcile, repair};
-use crate::{security, audit_writer, groups, queues, transactions};
 use crate::startup_error::RunError;
 
 /// The subdirectory of the data directory that holds the read-optimized copy of the metadata (see
@@ -149,14 +148,12 @@ fn serve(core: &Arc<Core>, cluster: &Arc<Cluster>, tasks: &mut Tasks) {
     tasks.spawn(never_fails(groups::coordinator::measure(Arc::clone(core), Arc::clone(cluster))));
     let transactions = transactions::coordinator::maintain(Arc::clone(core), Arc::clone(cluster));
     tasks.spawn(never_fails(transactions));
-    tasks.spawn(never_fails(queues::leader::supervise(Arc::clone(core), Arc::clone(cluster))));
-    tasks.spawn(never_fails(queues::delete_orphans(Arc::clone(core), Arc::clone(cluster))));
     let readers = crate::queue_readers::share_read_topics(Arc::clone(core), Arc::clone(cluster));
     tasks.spawn(never_fails(readers));
     tasks.spawn(never_fails(crate::index::supervise(Arc::clone(core), Arc::clone(cluster))));
-    tasks.spawn(never_fails(crate::activity::record(Arc::clone(core), Arc::clone(cluster))));
-    tasks.spawn(never_fails(crate::mirror::supervise(Arc::clone(core), Arc::clone(cluster))));
-    tasks.spawn(never_fails(crate::tiering::supervise(Arc::clone(core), Arc::clone(cluster))));
+    for task in core.features.tasks(core, cluster) {
+        tasks.spawn(never_fails(task));
+    }
 }
 
 /// Waits until a task fails.
@@ -214,7 +211,7 @@ async fn open_cluster(
     })?;
     core.node.set(node.clone()).expect("a broker runs once");
     if let Some(bucket) =
-        crate::tiering::open_bucket(core, &identity.cluster_id).map_err(|err| failed(&err))?
+        core.features.open_bucket(core, &identity.cluster_id).map_err(|err| failed(&err))?
     {
         node.set_bucket(bucket);
     }

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use crate::config::AuthorizationMode;
-use crate::{
-    Account, Core, Error, GaugeGuard, Limit, READ_BYTES_MIN, Reservation, Session, limits,
-};
+use crate::{Account, Core, Error, GaugeGuard, Limit, Reservation, limits};
 
 impl Core {
     /// An empty reservation in the budget for partially received requests and large unsent responses.
@@ -53,18 +51,7 @@ impl Core {
         let permit = permit.ok_or_else(|| self.limits.refuse(Limit::OpenCalls))?;
         Ok((permit, self.open_calls_received.empty()))
     }
-}
 
-impl Session {
-    /// How much of `wanted` one fetch response should have now, so that slow consumers leave memory for
-    /// the others.
-    #[must_use]
-    pub fn fetch_share(&self, wanted: usize) -> usize {
-        self.core.fetched.share(self.account(), wanted, READ_BYTES_MIN)
-    }
-}
-
-impl Core {
     /// The number of calls that are open.
     pub fn open_calls(&self) -> u64 {
         self.counts.of(Limit::Calls).used() as u64

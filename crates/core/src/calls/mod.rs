@@ -1,50 +1,25 @@
 //! The request-response calls of a [`Session`], each with the class that limits it.
 //!
 //! The requests and responses are the plain structs of `tidelog-proto`, where each field is
-//! documented. A broker forwards them to another broker as they are.
+//! documented. A broker forwards them to another broker as they are. A feature declares its own
+//! calls with the same macro, [`calls!`](crate::calls!).
 
 mod admission;
 mod at_leaders;
+mod declaration;
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::FutureExt;
 use tidelog_proto::v1;
 
-use crate::fetch::offsets;
-use crate::fetch::records;
-use crate::mirror::calls as mirrors;
+pub use self::declaration::{Response, run};
+use crate::{Session, groups, produce};
+use crate::fetch::{offsets, records};
 use crate::operations::connections;
-use crate::queues::calls::{backup, native as queues};
-use crate::queues::calls::{definitions, route_users, topology};
-use crate::schemas::native as schemas;
 use crate::security::audit::requests::run_audited;
-use crate::security::call_limits::Class;
-use crate::tiering::calls as tiering;
 use crate::transactions::{describe, orphans, producer};
-use crate::{Error, Session, causes, groups, keys, preview, produce};
 
-// Defines one `Session` method per call. The methods return boxed futures, so that their code is
-// compiled once in this crate and not again in each protocol front end.
-macro_rules! calls {
-    ($run:ident; $($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident
-        = $handler:path $(, $class:ident)?;)*) => {
-        impl Session {$(
-            $(#[$doc])*
-            #[inline(never)]
-            pub fn $name(&self, request: v1::$request) -> Response<'_, v1::$response> {
-                Box::pin(async move {
-                    $(let _permit = self.admit(Class::$class)?;)?
-                    let result = $run(self, request, |request| $handler(self, request)).await;
-                    result.map_err(|error| self.locate(error))
-                })
-            }
-        )*}
-    };
-}
-
-type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
-
-calls! {
-    run;
+crate::calls! {
+    impl Session with run;
     /// Describes the cluster and its brokers.
     describe_cluster(DescribeClusterRequest) -> DescribeClusterResponse
         = Self::handle_describe_cluster;
@@ -114,8 +89,8 @@ calls! {
         = Self::handle_describe_configuration;
 }
 
-calls! {
-    run_audited;
+crate::calls! {
+    impl Session with run_audited;
     /// Like [`Session::produce_records`], with an audit event for each record. It is for records that
     /// a person has entered.
     produce_records_audited(ProduceRecordsRequest) -> ProduceRecordsResponse = produce::records::produce;
@@ -170,8 +145,8 @@ calls! {
 }
 
 // The calls that change a topic audit each change themselves.
-calls! {
-    run;
+crate::calls! {
+    impl Session with run;
     /// Creates topics.
     create_topics(CreateTopicsRequest) -> CreateTopicsResponse = Self::handle_create_topics, Admin;
     /// Adds partitions to topics.
@@ -186,133 +161,18 @@ calls! {
         = Self::handle_alter_topic_defaults, Admin;
 }
 
-// The calls that change a queue audit the change themselves.
-calls! {
-    run;
-    /// Creates a queue.
-    create_queue(CreateQueueRequest) -> CreateQueueResponse = queues::create;
-    /// Lists one page of the queues that the caller may describe.
-    list_queues(ListQueuesRequest) -> ListQueuesResponse = queues::list, Admin;
-    /// Returns a queue's settings and counts.
-    describe_queue(DescribeQueueRequest) -> DescribeQueueResponse = queues::describe, Group;
-    /// Deletes a queue.
-    delete_queue(DeleteQueueRequest) -> DeleteQueueResponse = queues::delete;
-    /// Finishes a queue's ready and delayed records.
-    purge_queue(PurgeQueueRequest) -> PurgeQueueResponse = queues::purge, Admin;
-    /// Moves a queue to another position.
-    seek_queue(SeekQueueRequest) -> SeekQueueResponse = queues::seek, Admin;
-    /// Moves dead letters back to their queue.
-    redrive_queue(RedriveQueueRequest) -> RedriveQueueResponse = queues::redrive, Admin;
-    /// Writes records to a queue.
-    send(SendRequest) -> SendResponse = queues::send;
-    /// Leases records of a queue.
-    receive(ReceiveRequest) -> ReceiveResponse = queues::receive;
-    /// Settles leased records.
-    settle(SettleRequest) -> SettleResponse = queues::settle;
-    /// Returns a queue's definition, and its progress in one partition.
-    export_queue(ExportQueueRequest) -> ExportQueueResponse = backup::export, Group;
-    /// Restores a queue, and its progress in one partition.
-    import_queue(ImportQueueRequest) -> ImportQueueResponse = backup::import, Group;
-}
-
-calls! {
-    run;
-    /// Writes records to one partition if their conditions hold.
-    append_conditionally(KeyAppendRequest) -> KeyAppendResponse = keys::append, Keys;
-    /// Returns the latest record of a key.
-    get_key(KeyGetRequest) -> KeyGetResponse = keys::get, Keys;
-    /// Returns one page of a key's records.
-    key_history(KeyHistoryRequest) -> KeyHistoryResponse = keys::history, Keys;
-    /// Returns one page of the latest values of the keys with a prefix.
-    scan_keys(KeyScanRequest) -> KeyScanResponse = keys::scan, Keys;
-    /// Waits until a consumer group has committed the writes of a token.
-    wait_for_group(WaitForGroupRequest) -> WaitForGroupResponse = keys::wait_for_group, Keys;
-    /// Returns the causal tree that contains an event.
-    trace_event(TraceEventRequest) -> TraceEventResponse = causes::trace, Trace;
-}
-
-// The calls that change a mirror or an archive audit the change themselves.
-calls! {
-    run;
-    /// Starts to copy another cluster.
-    create_mirror(CreateMirrorRequest) -> CreateMirrorResponse = mirrors::create, Admin;
-    /// Returns the progress of mirrors.
-    describe_mirrors(DescribeMirrorsRequest) -> DescribeMirrorsResponse = mirrors::describe, Admin;
-    /// Pauses, resumes or deletes a mirror.
-    change_mirror(ChangeMirrorRequest) -> ChangeMirrorResponse = mirrors::change, Admin;
-    /// Compares a mirror's records with its source's.
-    verify_mirror(VerifyMirrorRequest) -> VerifyMirrorResponse = mirrors::verify, Admin;
-    /// Makes mirror topics writable.
-    promote_mirror(PromoteMirrorRequest) -> PromoteMirrorResponse = mirrors::promote, Admin;
-    /// Turns topics into mirrors of their promoted copies.
-    rejoin_mirror(RejoinMirrorRequest) -> RejoinMirrorResponse = mirrors::rejoin, Admin;
-    /// Makes topics read-only or writable.
-    set_topic_mode(SetTopicModeRequest) -> SetTopicModeResponse = mirrors::set_topic_mode, Admin;
-    /// Lists the queues and users for a mirror of this cluster.
-    export_to_mirror(ExportToMirrorRequest) -> ExportToMirrorResponse = mirrors::export, Admin;
-    /// Returns the progress of uploads and restores.
-    describe_remote(DescribeRemoteRequest) -> DescribeRemoteResponse = tiering::describe, Admin;
-    /// Compares a partition's objects with its manifest.
-    check_remote(CheckRemoteRequest) -> CheckRemoteResponse = tiering::check, Admin;
-    /// Uploads a partition's records now.
-    flush_remote(FlushRemoteRequest) -> FlushRemoteResponse = tiering::flush, Admin;
-    /// Uploads the metadata and the committed offsets now.
-    flush_backup(FlushBackupRequest) -> FlushBackupResponse = tiering::flush_backup, Admin;
-    /// Tells whether the cluster could be restored.
-    check_backup(CheckBackupRequest) -> CheckBackupResponse = tiering::check_backup, Admin;
-    /// Makes the brokers use their object store again.
-    claim_store(ClaimStoreRequest) -> ClaimStoreResponse = tiering::claim_store, Admin;
-    /// Starts to restore a lost cluster.
-    restore_cluster(RestoreClusterRequest) -> RestoreClusterResponse = tiering::restore_cluster, Admin;
-    /// Starts to restore a deleted topic.
-    restore_topic(RestoreTopicRequest) -> RestoreTopicResponse = tiering::restore_topic, Admin;
-}
-
 // These calls audit their changes themselves too.
-calls! {
-    run;
-    /// Lists one page of queues with all their settings.
-    list_queue_definitions(ListQueueDefinitionsRequest) -> ListQueueDefinitionsResponse = definitions::list, Admin;
-    /// Changes a queue's settings, or creates it.
-    configure_queue(ConfigureQueueRequest) -> ConfigureQueueResponse = definitions::configure;
-    /// Lists one page of exchanges with their bindings.
-    list_exchanges(ListExchangesRequest) -> ListExchangesResponse = topology::list, Admin;
-    /// Creates an exchange.
-    create_exchange(CreateExchangeRequest) -> CreateExchangeResponse = topology::create;
-    /// Deletes an exchange.
-    delete_exchange(DeleteExchangeRequest) -> DeleteExchangeResponse = topology::delete;
-    /// Adds or removes a binding.
-    change_binding(ChangeBindingRequest) -> ChangeBindingResponse = topology::change_binding;
-    /// Lists one page of routes with their users.
-    list_routes(ListRoutesRequest) -> ListRoutesResponse = route_users::list, Admin;
-    /// Replaces the user of a route.
-    set_route_user(SetRouteUserRequest) -> SetRouteUserResponse = route_users::set;
-    /// Says what a set of changes would destroy.
-    preview_changes(PreviewChangesRequest) -> PreviewChangesResponse = preview::changes, Admin;
+crate::calls! {
+    impl Session with run;
     /// Lists the connections of all brokers.
     list_connections(ListConnectionsRequest) -> ListConnectionsResponse = connections::list, Admin;
     /// Closes a connection of any broker.
     close_connection(CloseConnectionRequest) -> CloseConnectionResponse = connections::close, Admin;
 }
 
-// The registry audits its changes itself.
-calls! {
-    run;
-    /// Adds a version to a subject.
-    register_schema(RegisterSchemaRequest) -> RegisterSchemaResponse = schemas::register;
-    /// Returns a schema.
-    get_schema(GetSchemaRequest) -> GetSchemaResponse = schemas::get;
-    /// Lists one page of the subjects that the caller may describe.
-    list_subjects(ListSubjectsRequest) -> ListSubjectsResponse = schemas::list;
-    /// Deletes versions of a subject.
-    delete_subject(DeleteSubjectRequest) -> DeleteSubjectResponse = schemas::delete;
-    /// Reads or changes the settings of a subject, or their defaults.
-    configure_subject(ConfigureSubjectRequest) -> ConfigureSubjectResponse = schemas::configure;
-}
-
 // The calls that change the security tables audit each change themselves.
-calls! {
-    run;
+crate::calls! {
+    impl Session with run;
     /// Returns the caller's identity.
     who_am_i(WhoAmIRequest) -> WhoAmIResponse = Self::handle_who_am_i;
     /// Returns this broker's authorization mode, and what enforcing it would deny.
@@ -322,8 +182,6 @@ calls! {
     create_user(CreateUserRequest) -> CreateUserResponse = Self::handle_create_user, Admin;
     /// Replaces a user's password.
     set_password(SetPasswordRequest) -> SetPasswordResponse = Self::handle_set_password, Admin;
-    /// Deletes a user with its tokens, ACLs and quotas.
-    delete_user(DeleteUserRequest) -> DeleteUserResponse = crate::queues::calls::handover::delete_user, Admin;
     /// Lists the users.
     list_users(ListUsersRequest) -> ListUsersResponse = Self::handle_list_users, Admin;
     /// Creates an API token.
@@ -344,14 +202,6 @@ calls! {
     set_quotas(SetQuotasRequest) -> SetQuotasResponse = Self::handle_set_quotas, Admin;
     /// Lists the quotas.
     list_quotas(ListQuotasRequest) -> ListQuotasResponse = Self::handle_list_quotas, Admin;
-}
-
-async fn run<R, T, F: Future<Output = Result<T, Error>>>(
-    _: &Session,
-    request: R,
-    handle: impl FnOnce(R) -> F,
-) -> Result<T, Error> {
-    handle(request).await
 }
 
 impl Session {

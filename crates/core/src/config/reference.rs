@@ -60,12 +60,6 @@ fn write_rows<T>(page: &mut String, prefix: &str, keys: &[Key<T>], defaults: &T)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::docs_test::assert_page;
-
-    #[test]
-    fn generated_page_is_up_to_date() {
-        assert_page("docs/config.md", &reference());
-    }
 
     #[test]
     fn defaults_are_within_their_own_bounds() {

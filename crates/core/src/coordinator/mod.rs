@@ -22,8 +22,7 @@ pub(crate) use resolve::{check_pattern, compile as compile_pattern, resolve};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::{ReplicaState, can_serve};
 use crate::cluster::route::{Policy, Repeat};
-use crate::core::Core;
-use crate::{Limit, Session, limits};
+use crate::{Core, Limit, Session, limits};
 
 /// A coordinator that this broker leads and is ready to serve.
 #[derive(Clone, Debug)]

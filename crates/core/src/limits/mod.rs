@@ -1,4 +1,4 @@
-//! All of a broker's limits. [`reference()`] generates `docs/limits.md` from them, and `memory`
+//! All of a broker's limits. A test generates `docs/limits.md` from them, and `memory`
 //! derives the maximum memory use.
 //!
 //! Some limits are configurable. A request that exceeds a limit gets a typed error, and costs the
@@ -11,7 +11,6 @@ pub(crate) mod client_memory;
 pub(crate) mod fair;
 mod log;
 mod memory;
-mod reference;
 
 use std::time::Duration;
 
@@ -21,7 +20,6 @@ pub use backoff::Backoff;
 pub use capacity::Limit;
 pub use log::LimitLog;
 pub use memory::{MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max, open_files_max, total_memory_bytes_max, validations_max};
-pub use reference::reference;
 pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes, decompression_budget};
 
 /// The largest gRPC request or response in bytes: one batch plus its envelope.
@@ -201,6 +199,9 @@ pub const ADMIN_PARTITIONS_MAX: usize = 1_000;
 
 /// The most partitions that `ClusterHealth` lists per category, and that `CanStop` lists in total.
 pub const HEALTH_PARTITIONS_MAX: usize = 1_000;
+
+/// The most warnings of one feature in a health report.
+pub const FEATURE_WARNINGS_MAX: usize = 20;
 
 /// The longest log filter in bytes.
 pub const LOG_FILTER_BYTES_MAX: usize = 1_024;

@@ -1,49 +1,7 @@
-//! Every metric of a broker. Names follow Prometheus' conventions: base units, `_total` for
+//! The core's metrics. Names follow Prometheus' conventions: base units, `_total` for
 //! counters.
 
-/// The Prometheus type of a metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Only increases. Starts at 0 when the process starts or the replica is opened.
-    Counter,
-    /// Goes up and down.
-    Gauge,
-    /// Durations in buckets, in seconds.
-    Histogram,
-}
-
-impl Kind {
-    pub(super) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Counter => "counter",
-            Self::Gauge => "gauge",
-            Self::Histogram => "histogram",
-        }
-    }
-}
-
-/// A metric.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Family {
-    pub(super) name: &'static str,
-    pub(super) kind: Kind,
-    pub(super) labels: &'static [&'static str],
-    /// The help text, on one line.
-    pub(super) help: &'static str,
-}
-
-macro_rules! families {
-    ($($chapter:literal { $($ident:ident: $kind:ident $name:literal [$($label:literal),*], $help:literal;)* })*) => {
-        $($(pub(super) const $ident: Family =
-            Family { name: $name, kind: Kind::$kind, labels: &[$($label),*], help: $help };)*)*
-
-        /// All metrics, grouped by their section in `docs/metrics.md`.
-        #[cfg(test)]
-        pub(super) const ALL: &[(&str, &[Family])] = &[$(($chapter, &[$($ident),*])),*];
-    };
-}
-
-families! {
+crate::families! {
     "Producers" {
         PRODUCE_BATCHES: Counter "tidelog_produce_batches_total" [], "Produced batches that this broker has acknowledged.";
         PRODUCE_RECORDS: Counter "tidelog_produce_records_total" [], "Produced records that this broker has acknowledged.";
@@ -62,48 +20,6 @@ families! {
         FETCH_ERRORS: Counter "tidelog_fetch_errors_total" ["code"], "Fetches that failed, by error code.";
         FETCH_STREAMS: Gauge "tidelog_fetch_streams" [], "Open fetch streams.";
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";
-    }
-    "Tiered storage" {
-        REMOTE_BYTES: Gauge "tidelog_remote_bytes" [], "Bytes in the object store of the partitions that this broker leads.";
-        REMOTE_PENDING_BYTES: Gauge "tidelog_remote_pending_bytes" [], "An estimate of their bytes that wait for an upload.";
-        REMOTE_LAG: Gauge "tidelog_remote_lag_seconds" [], "The age of their oldest record that is not uploaded. A restore would lose this much.";
-        REMOTE_OVERDUE: Gauge "tidelog_remote_overdue_seconds" [], "The most by which such an age exceeds its topic's upload interval, unless its uploads are paused.";
-        REMOTE_PROBLEMS: Gauge "tidelog_remote_problems" [], "Different problems of this broker with the store. `tidelog remote status` names them.";
-        REMOTE_CACHE_BYTES: Gauge "tidelog_remote_cache_bytes" [], "The used part of `remote.cache`.";
-        REMOTE_REQUESTS: Counter "tidelog_remote_requests_total" ["operation"], "Requests to the store, without retries: `put`, `get`, `list` or `delete`.";
-        REMOTE_FAILURES: Counter "tidelog_remote_failed_requests_total" ["operation"], "Those that have failed.";
-        REMOTE_UPLOADED_BYTES: Counter "tidelog_remote_uploaded_bytes_total" [], "Bytes that this broker has uploaded.";
-        REMOTE_DOWNLOADED_BYTES: Counter "tidelog_remote_downloaded_bytes_total" [], "Bytes that this broker has downloaded.";
-        REMOTE_DAMAGED_READS: Counter "tidelog_remote_damaged_reads_total" [], "Reads that have failed because an object is missing or corrupt.";
-    }
-    "Mirrors" {
-        MIRROR_LAG_RECORDS: Gauge "tidelog_mirror_lag_records" ["mirror", "topic"], "Offsets that the source had at the last contact and that are not copied, in the partitions that this broker leads.";
-        MIRROR_LAG_SECONDS: Gauge "tidelog_mirror_lag_seconds" ["mirror", "topic"], "The longest time since the copy of one of those partitions was complete. It also grows while the source is unreachable, or the mirror is paused.";
-        MIRROR_WAITING: Gauge "tidelog_mirror_waiting_partitions" ["mirror", "topic"], "Those partitions that retry after a problem.";
-        MIRROR_STOPPED: Gauge "tidelog_mirror_stopped_partitions" ["mirror", "topic"], "Those partitions that have stopped and need an operator. A topic that the source has deleted does not count.";
-        MIRROR_LOST: Gauge "tidelog_mirror_lost_offsets" ["mirror", "topic"], "The size of the last range, in each of those partitions, that the source deleted before it was copied, for a day after the loss.";
-        MIRROR_PROBLEMS: Gauge "tidelog_mirror_problems" ["mirror"], "The topics, offsets, schemas, users or queues that a switch would lack, and unfinished promotions. The controller reports this.";
-        MIRROR_OFFSETS_AGE: Gauge "tidelog_mirror_offsets_age_seconds" ["mirror"], "Time since the controller last copied all committed offsets.";
-        MIRROR_FETCHED_BYTES: Counter "tidelog_mirror_fetched_bytes_total" [], "Bytes of batches that this broker has fetched from sources.";
-    }
-    "Queues" {
-        QUEUE_READY: Gauge "tidelog_queue_ready_records" ["queue_namespace", "queue", "partition"], "Records that wait for a worker. It is an upper bound, which counts offsets for the records that the queue has not read. The partition's leader reports this and the other metrics with these labels.";
-        QUEUE_LEASED: Gauge "tidelog_queue_leased_records" ["queue_namespace", "queue", "partition"], "Records that a worker has.";
-        QUEUE_DELAYED: Gauge "tidelog_queue_delayed_records" ["queue_namespace", "queue", "partition"], "Records that wait for their due time or a retry.";
-        QUEUE_DYING: Gauge "tidelog_queue_dying_records" ["queue_namespace", "queue", "partition"], "Records whose dead letter is not written yet.";
-        QUEUE_SET_ASIDE: Gauge "tidelog_queue_set_aside_records" ["queue_namespace", "queue", "partition"], "Dying records that can be neither delivered nor dead-lettered.";
-        QUEUE_MISPLACED: Gauge "tidelog_queue_misplaced_records" ["queue_namespace", "queue", "partition"], "Records of an ordered queue whose key belonged in another partition, since the queue was created.";
-        QUEUE_LIFETIME_DROPS: Gauge "tidelog_queue_lifetime_drops" ["queue_namespace", "queue", "partition", "reason"], "Records that were given up without an ack or a dead letter, since the queue was created. A reason appears with its first drop.";
-        QUEUE_OLDEST_SECONDS: Gauge "tidelog_queue_oldest_record_seconds" ["queue_namespace", "queue", "partition"], "Time since the first unfinished record entered the queue. 0 if there is none.";
-        QUEUE_DELIVERED: Counter "tidelog_queue_delivered_records_total" [], "Records that this broker has leased to workers, including redeliveries.";
-        QUEUE_ACKED: Counter "tidelog_queue_acked_records_total" [], "Records that workers have acked on this broker's partitions.";
-        QUEUE_DEAD_LETTERED: Counter "tidelog_queue_dead_lettered_records_total" [], "Dead letters that this broker has written.";
-        QUEUE_TRIMMED: Counter "tidelog_queue_trimmed_records_total" [], "Unfinished records that retention, a trim or compaction has deleted.";
-        QUEUE_DROPPED: Counter "tidelog_queue_dropped_records_total" ["reason"], "Records that queues have given up on this broker's partitions, without an ack or a dead letter.";
-        QUEUE_UNROUTABLE: Counter "tidelog_queue_unroutable_messages_total" [], "AMQP messages that this broker could route to no queue.";
-        QUEUE_MISSED: Counter "tidelog_queue_missed_messages_total" [], "Copies of messages that this broker did not write, because the route to their queue was suspended. Their publishes failed.";
-        QUEUE_MISSED_BY_QUEUE: Gauge "tidelog_queue_missed_messages" ["queue_namespace", "queue"], "The same for each queue, since this broker started. A queue appears with its first miss.";
-        QUEUE_CONSUMERS: Gauge "tidelog_queue_consumers" [], "AMQP consumers and Work streams that are connected to this broker.";
     }
     "Kafka listener" {
         KAFKA_CONNECTIONS: Gauge "tidelog_kafka_connections" [], "Open connections of Kafka clients.";

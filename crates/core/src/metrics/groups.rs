@@ -3,8 +3,7 @@
 use super::catalogue as m;
 use super::page::Page;
 use crate::cluster::Cluster;
-use crate::core::Core;
-use crate::limits;
+use crate::{Core, limits};
 
 /// Writes the group metrics from the last lag measurement, and requests a new one. See
 /// [`crate::groups::coordinator::Lags`].

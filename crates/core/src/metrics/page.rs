@@ -5,21 +5,21 @@ use std::fmt::{Display, Write};
 
 use tidelog_log::Histogram;
 
-use super::catalogue::{Family, Kind};
+use super::family::{Family, Kind};
 
 /// A metrics page being written. Each metric appears once, with all its samples.
 #[derive(Debug, Default)]
-pub(super) struct Page(String);
+pub struct Page(String);
 
 impl Page {
     /// Writes a metric without labels.
-    pub(super) fn one(&mut self, family: &Family, value: impl Display) {
+    pub fn one(&mut self, family: &Family, value: impl Display) {
         self.many(family, [([], value)]);
     }
 
     /// Writes a metric with one sample per set of label values, given in the order of the family's
     /// labels. Writes nothing if there are no samples.
-    pub(super) fn many<'a, const N: usize, V: Display>(
+    pub fn many<'a, const N: usize, V: Display>(
         &mut self,
         family: &Family,
         samples: impl IntoIterator<Item = ([&'a str; N], V)>,
@@ -61,7 +61,7 @@ impl Page {
     }
 
     /// Returns the finished page.
-    pub(super) fn text(self) -> String {
+    pub fn text(self) -> String {
         self.0
     }
 

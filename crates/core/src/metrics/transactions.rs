@@ -7,8 +7,7 @@ use tidelog_raft::Role;
 use super::catalogue as m;
 use super::page::Page;
 use crate::cluster::Cluster;
-use crate::core::Core;
-use crate::limits;
+use crate::{Core, limits};
 use crate::transactions::describe::is_unfinished;
 
 pub(super) fn show(page: &mut Page, core: &Core, cluster: &Arc<Cluster>) {

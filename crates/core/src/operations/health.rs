@@ -15,7 +15,6 @@ use super::raise;
 use super::replacement::with_replacements;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, Phase};
-use crate::queues::health::route_warnings;
 use crate::replicas::availability::Availability;
 use crate::replicas::leaders;
 use crate::{Session, Tls, limits};
@@ -77,7 +76,8 @@ impl Session {
             Phase::Running(cluster) => {
                 let mut problems = self.find_problems(&cluster).await;
                 if self.may_forward() {
-                    problems.queue_warnings.extend(route_warnings(&self.core, &cluster).await);
+                    let routes = self.core.features.route_warnings(&self.core, &cluster);
+problems.queue_warnings.extend(routes.await);
                 }
                 let health = with_tls_problems(health_of(&cluster, problems).await, &self.core.tls);
                 let health = with_replacements(&self.core, &cluster, health);

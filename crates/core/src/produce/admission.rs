@@ -9,11 +9,11 @@ use tidelog_types::transaction::TransactionNumber;
 use tidelog_types::{RaftGroupId, TransactionalId};
 use tokio::time::Instant;
 
+use crate::features::Validation;
 use super::InTransaction;
 use crate::cluster::Cluster;
 use crate::key_placement::validate_tombstones;
 use crate::partition::{AppendError, QueuedBatch, Reserved, Writer};
-use crate::schemas::validation;
 use crate::transactions::coordinator::Enlistment;
 use crate::{Error, Session};
 
@@ -65,17 +65,9 @@ impl Admission {
             validated => validated?,
         };
         if let Some(rules) = *content {
-            let records = batch.as_bytes();
-            let check = validation::check(
-                &session.core,
-                cluster,
-                &replica.topic,
-                rules,
-                records,
-                *deadline,
-            );
-            // Box the future, which would otherwise enlarge that of every compressed batch.
-            Box::pin(check).await?;
+            let (core, topic) = (&*session.core, &replica.topic);
+            let (batch, deadline) = (batch.as_bytes(), *deadline);
+            Validation { core, cluster, topic, rules, batch, deadline }.run().await?;
         }
         Ok(Prepared { batch, number: self.enlist(session).await? })
     }

@@ -8,14 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tidelog_proto::v1::{
-    AwaitedBroker, ElectionWait, ReportAvailabilityRequest, ReportAvailabilityResponse,
-};
+use tidelog_proto::v1::{AwaitedBroker, ElectionWait, ReportAvailabilityRequest, ReportAvailabilityResponse};
 use tidelog_types::{BrokerId, RaftGroupId};
 use tokio::task::yield_now;
 
+use crate::limits::FEATURE_WARNINGS_MAX;
 use crate::cluster::Cluster;
-use crate::{Core, mirror, queues, tiering};
+use crate::Core;
 
 /// How long another broker may take to report. It is short because health checks must also work
 /// when brokers hang.
@@ -75,16 +74,16 @@ impl Availability {
         self.unknown.remove(&broker);
         self.writable.extend(report.writable_groups.iter().filter_map(decode));
         self.queue_warnings.extend(report.queue_warnings);
-        self.queue_warnings.truncate(queues::health::WARNINGS_MAX);
+        self.queue_warnings.truncate(FEATURE_WARNINGS_MAX);
         self.balancer_warnings.extend(report.balancer_warnings);
         self.limit_warnings.extend(report.limit_warnings);
         self.storage_warnings.extend(report.storage_warnings);
         self.storage_warnings.truncate(STORAGE_WARNINGS_MAX);
         self.opening.extend(Some(report.opening).filter(|line| !line.is_empty()));
         self.remote_warnings.extend(report.remote_warnings);
-        self.remote_warnings.truncate(tiering::health::WARNINGS_MAX);
+        self.remote_warnings.truncate(FEATURE_WARNINGS_MAX);
         self.mirror_warnings.extend(report.mirror_warnings);
-        self.mirror_warnings.truncate(mirror::health::WARNINGS_MAX);
+        self.mirror_warnings.truncate(FEATURE_WARNINGS_MAX);
         for wait in report.waits {
             let Some(group) = decode(&wait.group) else { continue };
             let absent = wait.absent_broker_ids.into_iter().map(BrokerId);
@@ -128,19 +127,15 @@ impl Availability {
 
 /// Reports on this broker's replicas.
 pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailabilityResponse {
-    let queue_warnings = queues::health::warnings(core);
-    let mirror_warnings = mirror::health::warnings(core, cluster);
     let balancer = cluster.balancer.borrow().clone();
     let mut report = ReportAvailabilityResponse {
         balancer_warnings: balancer.map(|report| report.warnings.clone()).unwrap_or_default(),
-        queue_warnings,
-        mirror_warnings,
         limit_warnings: core.limits.warnings(cluster.me.broker.0),
         storage_warnings: storage_warnings(cluster),
         opening: core.opening().unwrap_or_default(),
-        remote_warnings: tiering::health::warnings(core, cluster),
         ..Default::default()
     };
+    core.features.add_warnings(core, cluster, &mut report);
     if cluster.metadata.is_writable() {
         report.writable_groups.push(encode(RaftGroupId::METADATA));
     }

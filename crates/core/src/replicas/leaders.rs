@@ -18,7 +18,7 @@ use tracing::{debug, info, warn};
 
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
-use crate::core::Core;
+use crate::Core;
 
 /// How long the broker at first waits to collect new leaderships into one report to the controller.
 /// Many Raft groups often elect leaders at once, and each report is a write on every

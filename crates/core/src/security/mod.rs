@@ -28,7 +28,7 @@
 
 pub(crate) mod audit;
 mod authenticator;
-pub(crate) mod call_limits;
+pub mod call_limits;
 pub(crate) mod calls;
 pub(crate) mod denials;
 pub(crate) mod login;

@@ -15,8 +15,8 @@ use tracing::info;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unexpected, unknown_topic};
 use crate::key_placement::adopt_hash_for_index;
-use crate::preview::States;
-use crate::preview::topics::compare;
+use super::risks::States;
+use crate::topics::risks::compare;
 use crate::security::audit::changes::Change;
 use crate::security::audit::requests::format_configs;
 use crate::{Error, Session, invalid, limits};
@@ -191,12 +191,12 @@ impl TopicChanges<'_> {
                 Some(topic) => {
                     // Kafka's calls cannot show a preview, so the log says what the change puts at risk.
                     let states = States { before: &before, after: &cluster.machine() };
-                    let findings = before
+                    let risks = before
                         .topic_by_name(topic)
                         .map(|topic| compare(states, topic))
                         .unwrap_or_default();
                     let risks =
-                        Vec::from_iter(findings.into_iter().map(|finding| finding.risk.message));
+                        Vec::from_iter(risks.into_iter().map(|risk| risk.message));
                     let risks = (!risks.is_empty()).then(|| risks.join("; "));
                     info!(topic, configs, risks, "changed topic configs");
                 }

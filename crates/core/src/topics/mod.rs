@@ -11,5 +11,6 @@
 pub(crate) mod changes;
 pub(crate) mod metadata;
 mod native;
+pub mod risks;
 pub(crate) mod rounds;
 mod trim;

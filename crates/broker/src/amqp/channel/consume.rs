@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_amqp_wire::{Method, ReplyCode};
-use tidelog_core::queues::{Access, Action, Consumer, ConsumerEvent, ConsumerOptions, Credit, Held, Holder, NewQueue, QueueHandle, QueueId, QueueSettings};
+use tidelog_queues::{Access, Action, Consumer, ConsumerEvent, ConsumerOptions, Credit, Held, Holder, NewQueue, QueueHandle, QueueId, QueueSettings};
 use tidelog_proto::v1::QueueDelivery;
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tidelog_amqp_wire::{Method, Payload, ReplyCode};
-use tidelog_core::queues::{Access, Action, ConsumerEvent, QualifiedName, QueueHandle, Queues};
+use tidelog_queues::{Access, Action, ConsumerEvent, QualifiedName, QueueHandle, Queues};
 use tidelog_core::{Budget, Core};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -9,7 +9,7 @@ use tidelog_amqp_wire::{Method, Properties, ReplyCode};
 use tidelog_core::Error;
 use tidelog_core::auth::Principal;
 use tidelog_core::config::AuthorizationMode;
-use tidelog_core::queues::Routes;
+use tidelog_queues::Routes;
 use tidelog_proto::v1::{Record, RecordHeader};
 use tokio::time::Instant;
 

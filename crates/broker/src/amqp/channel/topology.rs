@@ -1,7 +1,7 @@
 //! Declares, binds and deletes queues and exchanges.
 
 use tidelog_amqp_wire::{Method, ReplyCode, Table};
-use tidelog_core::queues::{Access, Destination, Exchange, NewQueue, QualifiedName, QueueHandle};
+use tidelog_queues::{Access, Destination, Exchange, NewQueue, QualifiedName, QueueHandle};
 
 use super::{Channel, Context, REPLY_TO};
 use crate::amqp::arguments::{self, Flags};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::{FutureExt, join_all};
 use tidelog_amqp_wire::Method;
-use tidelog_core::queues::{Action, Held, SettleOutcome};
+use tidelog_queues::{Action, Held, SettleOutcome};
 use tidelog_core::{Error, Reservation};
 use tidelog_types::ErrorCode;
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use prost::Message;
 use serde_json::{Value, json};
-use tidelog_core::queues::{ExchangeKind, QualifiedName};
+use tidelog_queues::{ExchangeKind, QualifiedName};
 use tidelog_core::{Error, Session, invalid};
 use tidelog_proto::v1::{self, ExchangeBinding, ExchangeDefinition};
 use tidelog_types::ErrorCode;

@@ -3,13 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tidelog_core::activity::GroupLag;
+use tidelog_activity::GroupLag;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{
-    DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse, GroupListing, GroupMember,
-    GroupState, Isolation, ListGroupsRequest,
-};
+use tidelog_proto::v1::{DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse, GroupListing, GroupMember, GroupState, Isolation, ListGroupsRequest};
 
 use super::{connections, queues, topics};
 use crate::console::call::{Call, Outcome, Reply};
@@ -49,7 +46,7 @@ pub(in crate::console) fn group_json(group: &GroupListing) -> Value {
 
 /// A group's lag at the last sample, with its trend. It is null if it has not been measured.
 fn lag(session: &Session, group: &str) -> Value {
-    lag_json(&session.group_lag(group))
+    lag_json(&tidelog_activity::group_lag(session, group))
 }
 
 fn lag_json(topics: &BTreeMap<String, GroupLag>) -> Value {
@@ -174,13 +171,13 @@ const fn state_name(state: GroupState) -> &'static str {
 pub(in crate::console) async fn of_topic(call: &Call) -> Outcome {
     let topic = topics::find(call).await?;
     let row = |group: String| {
-        let mut lags = call.session.group_lag(&group);
+        let mut lags = tidelog_activity::group_lag(&call.session, &group);
         lags.retain(|name, _| *name == topic.name);
         json!({"name": group, "lag": lag_json(&lags)})
     };
     let (groups, pager) = call
         .params
-        .list(call.session.groups_of_topic(&topic.name).into_iter().map(row).collect(), "name")?;
+        .list(tidelog_activity::groups_of_topic(&call.session, &topic.name).into_iter().map(row).collect(), "name")?;
     let queues = queues::all(&call.session).await?;
     let queues = Vec::from_iter(
         queues.iter().filter(|queue| queue.topic == topic.name).map(queues::queue_json),

@@ -33,7 +33,7 @@ pub(in crate::console) async fn moves(call: &Call) -> Outcome {
     }));
     let (moving, pager) = call.params.search(moving, |(topic, _)| topic)?;
     let row = |(topic, it): (&str, &PartitionDescription)| {
-        let activity = call.session.topic_activity(topic).unwrap_or_default();
+        let activity = tidelog_activity::topic_activity(&call.session, topic).unwrap_or_default();
         let total = activity.partition_bytes(it.partition);
         let copied = it
             .joining_replicas

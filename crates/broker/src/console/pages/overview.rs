@@ -1,11 +1,9 @@
 //! The start page: health, brokers and charts.
 
 use serde_json::{Value, json};
-use tidelog_core::activity::ClusterActivity;
+use tidelog_activity::ClusterActivity;
 use tidelog_core::auth::{Operation, Resource};
-use tidelog_proto::v1::{
-    ClusterHealthRequest, ClusterHealthResponse, DescribeClusterRequest, HealthStatus,
-};
+use tidelog_proto::v1::{ClusterHealthRequest, ClusterHealthResponse, DescribeClusterRequest, HealthStatus};
 use tidelog_types::BrokerId;
 
 use crate::console::call::{Call, Outcome, Reply, section};
@@ -14,7 +12,7 @@ use crate::console::chart::chart;
 pub(in crate::console) async fn show(call: &Call) -> Outcome {
     let cluster = call.session.describe_cluster(DescribeClusterRequest {}).await?;
     let health = call.session.cluster_health(ClusterHealthRequest {}).await;
-    let activity = health.as_ref().ok().and_then(|_| call.session.cluster_activity().ok());
+    let activity = health.as_ref().ok().and_then(|_| tidelog_activity::cluster_activity(&call.session).ok());
     let may_describe = call.session.is_allowed(Operation::Describe, Resource::Cluster);
     let brokers = cluster.brokers.iter().map(|broker| {
         let disk = activity.as_ref().and_then(|it| it.brokers.get(&broker.id));

@@ -1,12 +1,10 @@
 //! The form that produces one record.
 
+use tidelog_registry::{Registry, Deleted};
 use bytes::Bytes;
 use serde_json::json;
-use tidelog_core::schemas::Deleted;
 use tidelog_core::{Error, Session};
-use tidelog_proto::v1::{
-    ProduceRecordsRequest, ProduceRecordsResponse, Record, RecordHeader, produce_records_result,
-};
+use tidelog_proto::v1::{ProduceRecordsRequest, ProduceRecordsResponse, Record, RecordHeader, produce_records_result};
 
 use super::topics::{find, summary};
 use crate::console::call::{Call, Outcome, Reply};
@@ -16,8 +14,7 @@ use crate::console::offsets::no_result;
 pub(in crate::console) async fn form(call: &Call) -> Outcome {
     let topic = find(call).await?;
     let mut subjects = Vec::from_iter(
-        call.session
-            .schemas()
+        Registry::of(&call.session)
             .list("", Deleted::Hidden)
             .await?
             .into_iter()
@@ -94,7 +91,7 @@ async fn encode(
 ) -> Result<Option<Bytes>, Error> {
     let Some(json) = text.clone().filter(|_| !subject.is_empty()) else { return Ok(text) };
     let message = (!message.is_empty()).then(|| message.to_owned());
-    Ok(Some(session.schemas().encode(subject, message, json).await?))
+    Ok(Some(Registry::of(session).encode(subject, message, json).await?))
 }
 
 /// Returns the partition of each record, with its offset or its error.

@@ -1,7 +1,7 @@
 //! The form that publishes one message to an exchange.
 
 use tidelog_core::invalid;
-use tidelog_core::queues::QualifiedName;
+use tidelog_queues::QualifiedName;
 
 use super::exchanges::find;
 use super::queues::location;

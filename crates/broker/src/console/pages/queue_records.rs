@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::queues::header;
+use tidelog_queues::header;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::{DescribeQueueResponse, Record};
 use tidelog_types::queue;

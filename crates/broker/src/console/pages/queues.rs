@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use tidelog_core::queues::{Access, QualifiedName, QueueHandle};
+use tidelog_queues::{Access, QualifiedName, QueueHandle};
 use tidelog_core::{Error, Session, invalid};
 use tidelog_proto::v1::{self, DescribeQueueResponse, QueueName, QueuePartition, QueueSummary};
 use tidelog_types::ErrorCode;
@@ -60,7 +60,7 @@ pub(in crate::console) async fn list(call: &Call) -> Outcome {
             // The queue itself counts only the workers that hold a stream.
             None => queue.as_ref().ok().and_then(|queue| Some(queue.partitions.first()?.consumers)),
         };
-        let rates = handle.ok().map(|handle| call.session.queue_activity(&handle));
+        let rates = handle.ok().map(|handle| tidelog_activity::queue_activity(&call.session, &handle));
         json!({
             "queue": queue_json(summary), "counts": section(queue.map(|it| counts(&it.partitions))),
             "dead": dead.ok().flatten().map(|it| unfinished(&it)), "workers": workers,
@@ -80,8 +80,8 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
     let settings = summary.settings.clone().unwrap_or_default();
     let QueueName { name, namespace } = named(call);
     let handle = open(&call.session, &named(call)).await?;
-    let rates = call.session.queue_activity(&handle);
-    let chart = trend(&call.session.queue_trend(&handle), ["Delivered", "Acked"], 1_000.0);
+    let rates = tidelog_activity::queue_activity(&call.session, &handle);
+    let chart = trend(&tidelog_activity::queue_trend(&call.session, &handle), ["Delivered", "Acked"], 1_000.0);
     let workers = connections::consumers(&call.session, "queue", &name, &namespace).await;
     let bindings = exchanges::bindings_to(&call.session, &named(call)).await;
     let waiting = queue_records::waiting(&call.session, &queue).await;

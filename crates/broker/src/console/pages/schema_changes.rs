@@ -1,7 +1,7 @@
 //! Registers and deletes schemas, and sets compatibility levels.
 
+use tidelog_registry::{Registry, Deleted, Import, Schema, Setting};
 use tidelog_core::invalid;
-use tidelog_core::schemas::{Deleted, Import, Schema, Setting};
 use tidelog_proto::v1;
 use tidelog_types::schema::{Compatibility, SchemaFormat};
 
@@ -18,7 +18,7 @@ pub(in crate::console) async fn register_form(call: &Call) -> Outcome {
         .optional("NAME=SUBJECT:VERSION");
     let from = call.params.text("from");
     if !from.is_empty() {
-        let registry = call.session.schemas();
+        let registry = Registry::of(&call.session);
         let latest = registry.version(from, None, Deleted::Hidden).await?.schema;
         kind = kind.value(latest.format);
         // The pretty form of a .proto file has no comments.
@@ -62,7 +62,7 @@ pub(in crate::console) async fn register(Call { session, params, .. }: &Call) ->
             version,
         });
     }
-    let version = session.schemas().register(subject, &schema, Import::default()).await?;
+    let version = Registry::of(session).register(subject, &schema, Import::default()).await?;
     Reply::done(
         format!("{}&version={}", location(subject), version.number),
         format!("Version {} has schema id {}.", version.number, version.id),
@@ -72,7 +72,7 @@ pub(in crate::console) async fn register(Call { session, params, .. }: &Call) ->
 
 pub(in crate::console) async fn config_form(call: &Call) -> Outcome {
     let subject = call.params.text("name");
-    let (_, level, _) = call.session.schemas().settings(Some(subject)).await?;
+    let (_, level, _) = Registry::of(&call.session).settings(Some(subject)).await?;
     Form::new(format!("Compatibility of {subject}"), "Set", location(subject))
         .text("The level applies to new versions.")
         .ask(vec![Field::select("level", "Level", Compatibility::ALL).value(level)])
@@ -81,8 +81,7 @@ pub(in crate::console) async fn config_form(call: &Call) -> Outcome {
 pub(in crate::console) async fn configure(call: &Call) -> Outcome {
     let subject = call.params.text("name");
     let level: Compatibility = call.params.choice("level")?;
-    call.session
-        .schemas()
+    Registry::of(&call.session)
         .configure(Some(subject), Setting::Compatibility(Some(level)), true)
         .await?;
     Reply::done(
@@ -94,7 +93,7 @@ pub(in crate::console) async fn configure(call: &Call) -> Outcome {
 
 pub(in crate::console) async fn delete_form(call: &Call) -> Outcome {
     let subject = call.params.text("name");
-    let versions = call.session.schemas().versions(subject, Deleted::Hidden).await?;
+    let versions = Registry::of(&call.session).versions(subject, Deleted::Hidden).await?;
     let options = Vec::from_iter(
         versions.iter().rev().map(|version| version.number.to_string()).chain(["all".to_owned()]),
     );
@@ -112,7 +111,7 @@ pub(in crate::console) async fn delete(call: &Call) -> Outcome {
     } else {
         Some(call.params.choice("version")?)
     };
-    let deleted = call.session.schemas().delete(subject, version, false).await?;
+    let deleted = Registry::of(&call.session).delete(subject, version, false).await?;
     let command = Command::new("schema delete", subject)
         .option("version", &version.map(|number| number.to_string()).unwrap_or_default());
     Reply::done(

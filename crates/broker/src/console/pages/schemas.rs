@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tidelog_core::Error;
-use tidelog_core::schemas::{Deleted, DiffLine, Registry, Schema, Version, diff};
+use tidelog_registry::{Deleted, DiffLine, Registry, Schema, Version, diff};
 
 use crate::console::call::{Call, Outcome, Reply};
 use crate::console::command::Command;
@@ -11,7 +11,7 @@ use crate::console::command::Command;
 const LINES_MAX: usize = 5_000;
 
 pub(in crate::console) async fn list(call: &Call) -> Outcome {
-    let all = call.session.schemas().list("", Deleted::Hidden).await?;
+    let all = Registry::of(&call.session).list("", Deleted::Hidden).await?;
     let subjects = Vec::from_iter(all.chunk_by(|a, b| a.subject == b.subject));
     let (subjects, pager) =
         call.params.search_to_sort(subjects, |versions| &versions[0].subject)?;
@@ -27,7 +27,7 @@ pub(in crate::console) async fn list(call: &Call) -> Outcome {
 }
 
 pub(in crate::console) async fn show(call: &Call) -> Outcome {
-    let (registry, subject) = (call.session.schemas(), call.params.text("name"));
+    let (registry, subject) = (Registry::of(&call.session), call.params.text("name"));
     let versions = registry.versions(subject, Deleted::Hidden).await?;
     let shown = registry.version(subject, call.params.number("version")?, Deleted::Hidden).await?;
     let earlier = match call.params.number("against")? {

@@ -1,14 +1,13 @@
 //! The list of topics, and a topic's throughput, partitions and configuration.
 
 use serde_json::{Value, json};
-use tidelog_core::admin::ConfigSpec;
+use tidelog_core::kafka_admin::ConfigSpec;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::{ConfigEntry, ConfigSource, PartitionDescription, TopicDescription};
 
 use crate::console::call::{Call, Outcome, Reply};
 use crate::console::chart::trend;
-use crate::console::format;
-use crate::console::offsets;
+use crate::console::{format, offsets};
 
 pub(in crate::console) async fn list(call: &Call) -> Outcome {
     let (topics, pager) =
@@ -23,7 +22,7 @@ pub(in crate::console) async fn list(call: &Call) -> Outcome {
 
 /// The figures in the list, and at the top of each of a topic's pages.
 pub(super) fn summary(session: &Session, topic: &TopicDescription) -> Value {
-    let activity = session.topic_activity(&topic.name);
+    let activity = tidelog_activity::topic_activity(session, &topic.name);
     let count = |has_problem: fn(&PartitionDescription) -> bool| {
         topic.partitions.iter().filter(|it| has_problem(it)).count()
     };
@@ -46,7 +45,7 @@ pub(super) async fn find(call: &Call) -> Result<TopicDescription, Error> {
 
 pub(in crate::console) async fn throughput(call: &Call) -> Outcome {
     let topic = find(call).await?;
-    let chart = trend(&call.session.topic_trend(&topic.name)?, ["Produced", "Fetched"], 1_024.0);
+    let chart = trend(&tidelog_activity::topic_trend(&call.session, &topic.name)?, ["Produced", "Fetched"], 1_024.0);
     let variables = json!({"topic": summary(&call.session, &topic), "chart": chart});
     Ok(Reply::Page("throughput.html", variables))
 }
@@ -71,7 +70,7 @@ pub(in crate::console) async fn partition_rows(
     let ranges =
         offsets::logs(session, topic, Vec::from_iter(partitions.iter().map(|it| it.partition)))
             .await?;
-    let activity = session.topic_activity(topic);
+    let activity = tidelog_activity::topic_activity(session, topic);
     let rows = partitions.iter().zip(ranges).map(|(it, range)| {
         json!({
             "partition": it.partition, "leader": it.leader.as_ref().map(|leader| leader.broker_id),

@@ -9,7 +9,7 @@ pub(super) mod view;
 
 use std::ops::Range;
 
-use tidelog_core::schemas::Version;
+use tidelog_registry::{Registry, Version};
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{FetchRecordsRequest, OffsetSpec, Record};
@@ -78,7 +78,7 @@ pub(super) async fn decode(
     let parts = [(RecordPart::Key, &mut record.key), (RecordPart::Value, &mut record.value)];
     for ((part, bytes), version) in parts.into_iter().zip(&mut versions) {
         if let Some(bytes) = bytes
-            && let Some((found, json)) = session.schemas().decode(&topics, part, bytes).await
+            && let Some((found, json)) = Registry::of(session).decode(&topics, part, bytes).await
         {
             let end = (0..=json.len().min(bytes_max)).rfind(|end| json.is_char_boundary(*end));
             (*bytes, *version) = (json[..end.unwrap_or(0)].to_owned().into(), Some(found));

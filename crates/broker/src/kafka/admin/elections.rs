@@ -4,7 +4,7 @@
 //! election never happens: a minority of the replicas cannot elect a leader.
 
 use futures_util::stream::{self, StreamExt};
-use tidelog_core::admin::{Admin, AdminView};
+use tidelog_core::kafka_admin::{Admin, AdminView};
 use tidelog_core::auth::Operation;
 use tidelog_kafka_wire::code;
 use tidelog_kafka_wire::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult};

@@ -2,7 +2,7 @@
 //! ACLs, users and quotas.
 //!
 //! Kafka clients send most of these requests to the controller. Every Tidelog broker names itself
-//! as the controller and accepts them: see [`tidelog_core::admin`].
+//! as the controller and accepts them: see [`tidelog_core::kafka_admin`].
 //!
 //! A request can list many items, such as topics, and each gets its own result. A repeated item
 //! gets only one result, so that repetition cannot inflate a response.
@@ -21,7 +21,7 @@ mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_core::admin::{AdminView, REPLICATION_FACTOR_MAX};
+use tidelog_core::kafka_admin::{AdminView, REPLICATION_FACTOR_MAX};
 use tidelog_kafka_wire::code;
 use tidelog_types::BrokerId;
 

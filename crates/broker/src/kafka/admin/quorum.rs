@@ -1,7 +1,7 @@
 //! Handles `DescribeQuorum`. It describes Tidelog's metadata Raft group as if it were KRaft's
 //! metadata partition.
 
-use tidelog_core::admin::QuorumInfo;
+use tidelog_core::kafka_admin::QuorumInfo;
 use tidelog_kafka_wire::code;
 use tidelog_kafka_wire::messages::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResult, ReplicaState, TopicDataResult};
 use tidelog_proto::v1::ReplicaRaft;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_core::Session;
-use tidelog_core::admin::{Admin, AdminView, PartitionInfo};
+use tidelog_core::kafka_admin::{Admin, AdminView, PartitionInfo};
 use tidelog_core::auth::Operation;
 use tidelog_core::limits::ADMIN_PARTITIONS_MAX;
 use tidelog_kafka_wire::code;

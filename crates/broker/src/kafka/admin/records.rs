@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_core::admin::{Admin, AdminView};
+use tidelog_core::kafka_admin::{Admin, AdminView};
 use tidelog_core::limits::ADMIN_PARTITIONS_MAX;
 use tidelog_core::{Error, Session};
 use tidelog_kafka_wire::code;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_core::admin::{Admin, ConfigSpec, Placement, Target, TopicInfo, in_rounds};
+use tidelog_core::kafka_admin::{Admin, ConfigSpec, Placement, Target, TopicInfo, in_rounds};
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_kafka_wire::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult};
 use tidelog_kafka_wire::messages::create_topics::{CreatableTopic, CreatableTopicConfigs, CreateTopicsRequest, TaggedResponse, TaggedResult};

@@ -44,7 +44,7 @@ pub(in crate::kafka) async fn list_groups(
         })
     });
     let share_groups =
-        cx.session.list_share_groups().into_iter().filter_map(|(group_id, has_members)| {
+        cx.session.queues().list_share_groups().into_iter().filter_map(|(group_id, has_members)| {
             let state =
                 state_name(if has_members { GroupState::Stable } else { GroupState::Empty });
             (states.selects(state) && kinds.selects(SHARE)).then(|| ListedGroup {
@@ -216,9 +216,9 @@ pub(in crate::kafka) async fn delete_groups(
 ) -> DeleteGroupsResponse {
     let mut results = Vec::new();
     for group_id in distinct_ids(request.groups_names) {
-        let deleted = match cx.session.is_share_group(&group_id) {
+        let deleted = match cx.session.queues().is_share_group(&group_id) {
             true => {
-                async { cx.session.share_group(&group_id, Operation::Delete)?.delete().await }.await
+                async { cx.session.queues().share_group(&group_id, Operation::Delete)?.delete().await }.await
             }
             false => cx.session.delete_kafka_group(stored_id(&group_id)).await,
         };

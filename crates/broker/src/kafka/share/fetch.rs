@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use tidelog_core::auth::Operation;
-use tidelog_core::queues::share_groups::ShareGroup;
-use tidelog_core::queues::{Action, QueueHandle, ReceiveOptions};
+use tidelog_queues::share_groups::ShareGroup;
+use tidelog_queues::{Action, QueueHandle, ReceiveOptions};
 use tidelog_core::{Error, limits};
 use tidelog_kafka_wire::messages::share_acknowledge::{self, AcknowledgeTopic, ShareAcknowledgeTopicResponse};
 use tidelog_kafka_wire::messages::share_fetch::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
@@ -123,7 +123,7 @@ fn open(
     epoch: i32,
 ) -> Result<(ShareGroup, ShareSession), Refusal> {
     let id = id.unwrap_or_default();
-    let group = cx.session.share_group(id, Operation::Read).map_err(|error| refusal(cx, error))?;
+    let group = cx.session.queues().share_group(id, Operation::Read).map_err(|error| refusal(cx, error))?;
     Ok((group, cx.share_session.take(id, member.unwrap_or_default(), epoch)?))
 }
 

@@ -2,7 +2,7 @@
 
 use tidelog_core::Error;
 use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::queues::share_groups::{HEARTBEAT_INTERVAL, Member};
+use tidelog_queues::share_groups::{HEARTBEAT_INTERVAL, Member};
 use tidelog_kafka_wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, consumer_group_describe, share_group_describe as describe, share_group_heartbeat as heartbeat};
 use tidelog_kafka_wire::{Uuid, code};
 use tidelog_types::ErrorCode;
@@ -22,7 +22,7 @@ pub(in crate::kafka) async fn share_group_heartbeat(
     member.client_host = cx.client_host.to_string();
     let call = async {
         cx.session
-            .share_group(&request.group_id, Operation::Read)?
+            .queues().share_group(&request.group_id, Operation::Read)?
             .heartbeat(member, has_topics)
             .await
     };
@@ -79,7 +79,7 @@ fn describe_group(
     id: &str,
     with_operations: bool,
 ) -> Result<describe::DescribedGroup, Error> {
-    let members = cx.session.share_group(id, Operation::Describe)?.members()?;
+    let members = cx.session.queues().share_group(id, Operation::Describe)?.members()?;
     let epoch = members.iter().map(|member| member.epoch).max().unwrap_or_default();
     Ok(describe::DescribedGroup {
         group_state: if members.is_empty() { "Empty" } else { "Stable" }.to_owned(),

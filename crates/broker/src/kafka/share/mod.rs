@@ -1,4 +1,4 @@
-//! The APIs of share groups (KIP-932). `tidelog_core::queues::share_groups` maps them to queues.
+//! The APIs of share groups (KIP-932). `tidelog_queues::share_groups` maps them to queues.
 //!
 //! Any broker serves `ShareFetch` for any partition, so a client is never redirected. A share
 //! session belongs to its connection, and remembers the receipts of the records that it has
@@ -11,7 +11,5 @@ mod session;
 
 pub(super) use fetch::{share_acknowledge, share_fetch};
 pub(super) use groups::{share_group_describe, share_group_heartbeat};
-pub(super) use offsets::{
-    alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets,
-};
+pub(super) use offsets::{alter_share_group_offsets, delete_share_group_offsets, describe_share_group_offsets};
 pub(super) use session::SessionSlot;

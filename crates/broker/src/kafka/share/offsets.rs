@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use tidelog_core::Error;
 use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::queues::QueueHandle;
-use tidelog_core::queues::share_groups::ShareGroup;
+use tidelog_queues::QueueHandle;
+use tidelog_queues::share_groups::ShareGroup;
 use tidelog_kafka_wire::messages::{alter_share_group_offsets as alter, delete_share_group_offsets as delete, describe_share_group_offsets as describe};
 use tidelog_kafka_wire::{Uuid, code};
 use tidelog_proto::v1::QueuePartition;
@@ -115,7 +115,7 @@ async fn describe_group(
     id: &str,
     wanted: Option<Vec<describe::RequestTopic>>,
 ) -> Result<Vec<describe::ResponseTopic>, Error> {
-    let group = cx.session.share_group(id, Operation::Describe)?;
+    let group = cx.session.queues().share_group(id, Operation::Describe)?;
     let queues = group.queues().await?;
     let whole = |queue: &QueueHandle| describe::RequestTopic {
         topic_name: queue.topic().to_owned(),
@@ -165,7 +165,7 @@ fn describe_partition(
 }
 
 fn empty_group(cx: &Context, id: &str, operation: Operation) -> Result<ShareGroup, Error> {
-    let group = cx.session.share_group(id, operation)?;
+    let group = cx.session.queues().share_group(id, operation)?;
     group.check_empty().map(|()| group)
 }
 

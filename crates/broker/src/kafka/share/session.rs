@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_core::queues::{Action, QueueHandle, SettleOutcome};
+use tidelog_queues::{Action, QueueHandle, SettleOutcome};
 use tidelog_kafka_wire::code;
 use tidelog_kafka_wire::messages::share_acknowledge::AcknowledgementBatch;
 use tidelog_proto::v1::Receipt;

@@ -3,7 +3,7 @@
 //!
 //! It sleeps until an account has a lack, and then runs rounds until that limit has been calm for a minute.
 
-mod standing;
+mod usage;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +18,7 @@ use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use self::standing::{Standing, Tally};
+use crate::clients::arbiter::usage::{Standing, Tally};
 use super::{Clients, Connection};
 use crate::limits::fair::{ClientName, Sharing, bit};
 use crate::{Account, Limit, LimitLog};

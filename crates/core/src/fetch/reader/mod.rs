@@ -101,6 +101,13 @@ impl Fetched {
 }
 
 impl Session {
+    /// How much of `wanted` one fetch response should have now, so that slow consumers leave memory for
+    /// the others.
+    #[must_use]
+    pub fn fetch_share(&self, wanted: usize) -> usize {
+        self.core.fetched.share(self.account(), wanted, READ_BYTES_MIN)
+    }
+
     /// Opens a reader on a partition that this broker leads.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use super::sessions::Awaited;
 use super::{kafka, new_partitions};
 use crate::cluster::Cluster;
 use crate::coordinator::{LocalCoordinator, coordinators};
-use crate::core::Core;
+use crate::Core;
 
 /// How often running groups are checked. A shorter interval costs more CPU. A longer one delays member
 /// expiry and the assignment of new topics.

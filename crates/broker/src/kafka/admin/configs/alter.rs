@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_core::admin::{Admin, ConfigChanges, ConfigType, IfOmitted, ScopedConfig, Target, in_rounds};
+use tidelog_core::kafka_admin::{Admin, ConfigChanges, ConfigType, IfOmitted, ScopedConfig, Target, in_rounds};
 use tidelog_core::{Error, invalid};
 use tidelog_kafka_wire::messages::{alter_configs as replacing, incremental_alter_configs as incremental};
 use tidelog_types::ErrorCode;

@@ -48,7 +48,7 @@ pub(super) fn topic_name(broker_name: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use tidelog_core::admin::ConfigSpec;
+    use tidelog_core::kafka_admin::ConfigSpec;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! The read-only broker configs that Kafka's tools and frameworks look up.
 
-use tidelog_core::admin::{BrokerInfo, ConfigType};
+use tidelog_core::kafka_admin::{BrokerInfo, ConfigType};
 
 use super::{DEFAULT_CONFIG, STATIC_BROKER_CONFIG};
 use crate::kafka::versions::COMPATIBLE_RELEASE;

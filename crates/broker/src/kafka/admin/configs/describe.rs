@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_core::admin::{AdminView, ConfigType, ScopedConfig};
+use tidelog_core::kafka_admin::{AdminView, ConfigType, ScopedConfig};
 use tidelog_kafka_wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym};
 
 use super::broker_names::broker_name;

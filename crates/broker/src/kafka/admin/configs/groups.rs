@@ -2,7 +2,7 @@
 
 use tidelog_core::Error;
 use tidelog_core::auth::Operation;
-use tidelog_core::queues::share_groups::CONFIG_DEFAULTS;
+use tidelog_queues::share_groups::CONFIG_DEFAULTS;
 use tidelog_kafka_wire::messages::describe_configs::DescribeConfigsResourceResult as Entry;
 
 use super::DEFAULT_CONFIG;
@@ -15,7 +15,7 @@ pub(super) const GROUP: i8 = 32;
 const DYNAMIC_GROUP_CONFIG: i8 = 8;
 
 pub(super) fn describe(cx: &Context, group: &str) -> Result<Vec<Entry>, Error> {
-    let mut set = cx.session.share_group(group, Operation::DescribeConfigs)?.configs()?;
+    let mut set = cx.session.queues().share_group(group, Operation::DescribeConfigs)?.configs()?;
     let entries = CONFIG_DEFAULTS.into_iter().map(|(name, default)| {
         let config_source =
             if set.contains_key(name) { DYNAMIC_GROUP_CONFIG } else { DEFAULT_CONFIG };
@@ -33,7 +33,7 @@ pub(super) async fn alter(
     validate_only: bool,
 ) -> Result<(), Error> {
     cx.session
-        .share_group(group, Operation::AlterConfigs)?
+        .queues().share_group(group, Operation::AlterConfigs)?
         .change_configs(changes, validate_only)
         .await
 }

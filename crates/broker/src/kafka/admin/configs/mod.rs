@@ -16,7 +16,7 @@ mod describe;
 mod groups;
 mod list;
 
-use tidelog_core::admin::ConfigSource;
+use tidelog_core::kafka_admin::ConfigSource;
 use tidelog_types::BrokerId;
 
 pub(in crate::kafka) use self::alter::{alter_configs, incremental_alter_configs};

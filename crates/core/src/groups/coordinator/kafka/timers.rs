@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::coordinator::LocalCoordinator;
-use crate::core::Core;
+use crate::Core;
 
 /// How long a group that has neither members nor offsets is kept before it is deleted. Tools expect
 /// to find a group whose consumers have just stopped, because Kafka deletes such groups only every

@@ -18,9 +18,8 @@ pub(super) use self::lookups::list;
 use self::lookups::{AppendTimes, Logs};
 use self::schedule::Schedule;
 use self::series::{Series, series_of};
-use crate::Limit;
+use crate::{Limit, Core};
 use crate::cluster::Cluster;
-use crate::core::Core;
 
 /// The interval between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);

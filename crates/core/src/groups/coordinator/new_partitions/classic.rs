@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{added_to_committed_topics, start_candidates};
 use crate::coordinator::LocalCoordinator;
-use crate::core::Core;
+use crate::Core;
 
 /// How long an assignment waits for newer metadata. Groups must rebalance without the controller.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);

@@ -36,8 +36,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::coordinator::{LocalCoordinator, resolve};
-use crate::core::Core;
-use crate::limits;
+use crate::{Core, limits};
 use first_records::FirstRecord;
 pub(crate) use classic::start_assigned;
 pub(crate) use rules::{Candidate, added_to_committed_topics, matched_since_last_commit};
