@@ -6,13 +6,13 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
 use tidelog_client::admin::{ClientConnection, ConnectionList};
-use tidelog_types::Timestamp;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, Page, confirm, or_dash, plural, warn};
+use tidelog_types::Timestamp;
 
 /// List clients' connections and consumers, and close a connection.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ConnectionCommand {
+pub enum ConnectionCommand {
     /// List the connections of all brokers, in every protocol
     #[command(visible_alias = "ls")]
     List(Search),
@@ -89,10 +89,7 @@ const CONSUMER_COLUMNS: &[Column] = &[
 ];
 
 /// Runs a `connection` subcommand.
-pub(crate) async fn run(
-    globals: &Globals,
-    command: ConnectionCommand,
-) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: ConnectionCommand) -> Result<ExitCode, Failure> {
     let admin = connect(globals).await?.admin();
     match command {
         ConnectionCommand::List(search) => print_connections(

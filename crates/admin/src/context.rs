@@ -6,16 +6,19 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tidelog_text::escape_controls;
 use tidelog_terminal::contexts::{Context, Contexts, path};
-use tidelog_terminal::{Column, CredentialOptions, Failure, Globals, Page, Target, TlsOptions, address, confirm_local, or_dash, warn};
+use tidelog_terminal::{
+    Column, CredentialOptions, Failure, Globals, Page, Target, TlsOptions, address, confirm_local,
+    or_dash, warn,
+};
+use tidelog_text::escape_controls;
 
 /// The maximum length of a context name.
 const NAME_BYTES_MAX: usize = 64;
 
 /// Save clusters under names and switch between them.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ContextCommand {
+pub enum ContextCommand {
     /// Save a cluster's addresses as a named context; the first one saved becomes the current
     /// context
     Add(AddArgs),
@@ -86,7 +89,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Runs a `context` subcommand.
-pub(crate) fn run(globals: &Globals, command: ContextCommand) -> Result<ExitCode, Failure> {
+pub fn run(globals: &Globals, command: ContextCommand) -> Result<ExitCode, Failure> {
     if let ContextCommand::Show(ShowArgs { name: None }) = &command {
         return show_target(globals);
     }

@@ -5,16 +5,16 @@ use std::process::ExitCode;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use indicatif::HumanBytes;
 use serde::Serialize;
-use tidelog_text::parse_size;
 use tidelog_client::security::{Quota, QuotaChange};
-use tidelog_types::user::QuotaKey;
 use tidelog_terminal::connection::{connect, warn_unconfirmed};
 use tidelog_terminal::principal::user_name;
 use tidelog_terminal::{Column, Failure, Globals, Page};
+use tidelog_text::parse_size;
+use tidelog_types::user::QuotaKey;
 
 /// Limit each user's throughput and connections.
 #[derive(Debug, Subcommand)]
-pub(crate) enum QuotaCommand {
+pub enum QuotaCommand {
     /// Set quotas of a user, or the defaults; each applies separately on every broker
     Set(SetArgs),
     /// Remove the given quotas of a user or of the defaults, or all of them if none is given
@@ -101,7 +101,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Runs a `quota` subcommand.
-pub(crate) async fn run(globals: &Globals, command: QuotaCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: QuotaCommand) -> Result<ExitCode, Failure> {
     match command {
         QuotaCommand::Set(args) => change(globals, "quota.set", &args.owner, args.changes()).await,
         QuotaCommand::Unset(args) => {

@@ -7,19 +7,21 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
-use tidelog_text::{read_text, read_text_from};
 use tidelog_client::ErrorCode;
-use tidelog_client::schemas::{Compatibility, Registered, RegistryMode, Schema, SchemaFormat, SchemaId, Schemas, Setting};
+use tidelog_client::schemas::{
+    Compatibility, Registered, RegistryMode, Schema, SchemaFormat, SchemaId, Schemas, Setting,
+};
 use tidelog_schema::{DiffLine, diff};
-use tidelog_types::schema::SCHEMA_BYTES_MAX;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, Page, confirm, ids};
+use tidelog_text::{read_text, read_text_from};
+use tidelog_types::schema::SCHEMA_BYTES_MAX;
 
 use crate::consume::parse_registered;
 
 /// Manage the schema registry.
 #[derive(Debug, Subcommand)]
-pub(crate) enum SchemaCommand {
+pub enum SchemaCommand {
     /// Add a version to a subject, unless it has an equivalent schema
     Register(Submitted),
     /// Check that a schema is valid, and compatible with a subject
@@ -121,7 +123,7 @@ fn number() -> clap::builder::RangedI64ValueParser<u32> {
 }
 
 /// Runs a `schema` subcommand.
-pub(crate) async fn run(globals: &Globals, command: SchemaCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: SchemaCommand) -> Result<ExitCode, Failure> {
     let schemas = connect(globals).await?.schemas();
     let report = |kind, item, sentence: String| {
         globals.output().item(kind, &item, |_| Page::new().sentence(sentence))

@@ -7,18 +7,18 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tidelog_auth::token::{ApiToken, PREFIX, parse_id};
-use tidelog_text::escape_controls;
 use tidelog_client::security::TokenDescription;
-use tidelog_types::{ErrorCode, Timestamp};
 use tidelog_terminal::connection::{connect, warn_unconfirmed};
 use tidelog_terminal::moment::now;
 use tidelog_terminal::{Column, Failure, Globals, Page, Zone, confirm, parse_duration};
+use tidelog_text::escape_controls;
+use tidelog_types::{ErrorCode, Timestamp};
 
 use crate::user::{LIST_USERS, stored_name};
 
 /// Create, list and revoke API tokens.
 #[derive(Debug, Subcommand)]
-pub(crate) enum TokenCommand {
+pub enum TokenCommand {
     /// Create a token that authenticates as a user, and print it
     Create(CreateArgs),
     /// List tokens, without their secrets
@@ -86,7 +86,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Runs a `token` subcommand.
-pub(crate) async fn run(globals: &Globals, command: TokenCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: TokenCommand) -> Result<ExitCode, Failure> {
     let (result, if_not_found) = match command {
         TokenCommand::Create(args) => (create(globals, &args).await, LIST_USERS),
         TokenCommand::List { owner } => (list(globals, owner.as_deref()).await, LIST_USERS),

@@ -6,16 +6,16 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use tidelog_client::Admin;
 use tidelog_client::admin::{TransactionState, TransactionSummary};
-use tidelog_types::{ProducerId, Timestamp, TopicPartition};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::moment::now;
 use tidelog_terminal::{Column, Failure, Globals, Page, confirm, or_dash};
+use tidelog_types::{ProducerId, Timestamp, TopicPartition};
 
 use crate::partition::topic_partition;
 
 /// Inspect and abort transactions.
 #[derive(Debug, Subcommand)]
-pub(crate) enum TransactionCommand {
+pub enum TransactionCommand {
     /// List the unfinished transactions
     #[command(visible_alias = "ls")]
     List(ListArgs),
@@ -112,10 +112,7 @@ const OPEN_COLUMNS: &[Column] = &[
 ];
 
 /// Runs a `transaction` subcommand.
-pub(crate) async fn run(
-    globals: &Globals,
-    command: TransactionCommand,
-) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: TransactionCommand) -> Result<ExitCode, Failure> {
     let admin = connect(globals).await?.admin();
     match command {
         TransactionCommand::List(ListArgs { partition: Some(at), .. }) => {

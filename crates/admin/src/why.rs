@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 use tidelog_client::events::{Trace, TraceQuery, TracedEvent};
-use tidelog_types::TopicName;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, Page, Zone, or_dash, parse_duration, plural};
+use tidelog_types::TopicName;
 
 /// Deeper events are indented like this level.
 const INDENT_MAX: usize = 20;
@@ -29,7 +29,7 @@ const COLUMNS: &[Column] = &[
     after_help = "The search needs no index: it reads the topics for the given span of time, until --timeout. \
     AFTER is the time since an event's cause, by the producers' clocks."
 )]
-pub(crate) struct WhyArgs {
+pub struct WhyArgs {
     /// The event's id, or its record as TOPIC/PARTITION@OFFSET
     event: String,
     /// How far back to search for an id, and how far around the event for related events
@@ -41,7 +41,7 @@ pub(crate) struct WhyArgs {
 }
 
 /// Runs `tidelog why`.
-pub(crate) async fn run(globals: &Globals, args: &WhyArgs) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, args: &WhyArgs) -> Result<ExitCode, Failure> {
     let query = args
         .event
         .parse()

@@ -5,11 +5,16 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
 use tidelog_core::config::{Config, HostPort};
-use tidelog_core::{Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, RunError, StartError, Tls, limits};
+use tidelog_core::features::Internals;
+use tidelog_core::{
+    Core, DataDir, Endpoint, Environment, Limit, Listener, ListenerId, RunError, StartError, Tls,
+    limits,
+};
+use tidelog_listener::Acceptor;
+use tidelog_listener::slots::Slots;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
@@ -17,8 +22,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
 use crate::features::{self, Assembly};
-use crate::listener::Acceptor;
-use crate::listener::slots::Slots;
 use crate::http;
 
 /// How often a stopping broker checks whether the client calls in progress have ended.
@@ -335,7 +338,9 @@ fn serve_optional(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, ()>
         Endpoint::Sqs => tidelog_sqs::serve,
         Endpoint::Registry => tidelog_registry_rest::serve,
         Endpoint::Console => tidelog_console::serve,
-        name @ (Endpoint::Internal | Endpoint::Http) => unreachable!("the {name} listener is not optional"),
+        name @ (Endpoint::Internal | Endpoint::Http) => {
+            unreachable!("the {name} listener is not optional")
+        }
     };
     serve(core, acceptor)
 }

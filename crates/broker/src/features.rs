@@ -58,7 +58,12 @@ impl Features for Assembly {
         tidelog_registry::validation::check(batch).boxed()
     }
 
-    fn add_warnings(&self, core: &Core, cluster: &Cluster, report: &mut ReportAvailabilityResponse) {
+    fn add_warnings(
+        &self,
+        core: &Core,
+        cluster: &Cluster,
+        report: &mut ReportAvailabilityResponse,
+    ) {
         report.queue_warnings = tidelog_queues::health::warnings(core);
         report.mirror_warnings = tidelog_mirrors::health::warnings(core, cluster);
         report.remote_warnings = tidelog_tiering::health::warnings(core, cluster);

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tidelog_core::{metrics, Authenticator, Core, Endpoint, Error, Transport, limits};
 use axum::Router;
 use axum::extract::State;
 use axum::http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, WWW_AUTHENTICATE};
@@ -13,6 +12,8 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tidelog_auth::Credentials;
+use tidelog_core::{Authenticator, Core, Endpoint, Error, Transport, limits, metrics};
+use tidelog_listener::{Accepted, Acceptor};
 use tidelog_types::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -20,7 +21,6 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::features;
-use crate::listener::{Accepted, Acceptor};
 
 /// Serves HTTP until the future is dropped. `core` is `None` while the broker waits for its id.
 pub(crate) async fn serve(core: Option<Arc<Core>>, acceptor: &mut Acceptor) {
@@ -105,7 +105,10 @@ async fn metrics(
         // A connection's requests are sequential, so no other request can have set the permit.
         let _ = connection.page.set(page.expect("the semaphore is never closed"));
     }
-    Ok(([(CONTENT_TYPE, metrics::CONTENT_TYPE), (CONNECTION, "close")], features::metrics(core).await))
+    Ok((
+        [(CONTENT_TYPE, metrics::CONTENT_TYPE), (CONNECTION, "close")],
+        features::metrics(core).await,
+    ))
 }
 
 fn refusal(error: &Error) -> Response {

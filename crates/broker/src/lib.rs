@@ -26,26 +26,19 @@
 //! connections last.
 
 pub mod access;
-mod amqp;
 mod broker;
-mod console;
 mod features;
-mod grpc;
 mod http;
-mod kafka;
-mod listener;
 pub mod logging;
-mod registry;
-mod sqs;
 
 pub use broker::{Broker, Builder, ListenerAddress};
 #[cfg(tidelog_faults)]
 pub use tidelog_core::faults;
-pub use tidelog_core::{BoundNetwork, BoxedIo, Config, Endpoint, Environment, Format, FormationError, Identity, IdentityError, Listener, ListenerId, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put, RunError, SledMaps, Software, StartError, TcpNetwork, TlsListener, config, formats, limits, software};
+pub use tidelog_core::{
+    BoundNetwork, BoxedIo, Config, Endpoint, Environment, Format, FormationError, Identity,
+    IdentityError, Listener, ListenerId, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap,
+    Pair, Put, RunError, SledMaps, Software, StartError, TcpNetwork, TlsListener, config, formats,
+    limits, software,
+};
 
-#[doc(hidden)]
-pub use self::console::console_routes;
-pub use self::registry::registry_routes;
-#[doc(hidden)]
-pub use self::sqs::echo_sqs_query;
 pub use tidelog_tiering::probe_remote;

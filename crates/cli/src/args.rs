@@ -1,7 +1,11 @@
 //! The top-level command-line definition. Each command defines its own arguments.
 
 use clap::{Parser, Subcommand};
-use tidelog_admin::{acl, apply, cluster, connections, consume, context, exchange, group, key, mirror, partition, produce, queue, quota, remote, route, schema, security, tail, token, topic, transaction, user, why};
+use tidelog_admin::{
+    acl, apply, cluster, connections, consume, context, exchange, group, key, mirror, partition,
+    produce, queue, quota, remote, route, schema, security, tail, token, topic, transaction, user,
+    why,
+};
 use tidelog_lab::{bench, demo, local};
 use tidelog_terminal::Globals;
 
@@ -19,7 +23,7 @@ use crate::{debug, doctor, dump, man, server, standalone};
         differences, 5 authentication failed, 6 permission denied, 7 a condition of an append failed, 10 the cluster is unhealthy or \
         doctor found a problem that prevents a broker from running."
 )]
-pub(crate) struct Cli {
+pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -36,7 +40,7 @@ pub(crate) enum Command {
     /// Check whether this machine and configuration can run a broker
     Doctor(doctor::DoctorArgs),
     /// Run a local cluster for development
-    Dev(local::DevCommand),
+    Dev(local::DevArgs),
     /// Run one broker with every protocol, for an application's tests
     Standalone(standalone::StandaloneArgs),
     /// Kill brokers under load and verify that no acknowledged record is lost

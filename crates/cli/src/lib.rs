@@ -30,14 +30,18 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue};
-use tidelog_admin::{acl, apply, cluster, connections, consume, context, exchange, group, key, mirror, partition, produce, queue, quota, remote, route, schema, security, tail, token, topic, transaction, user, why};
-use tidelog_terminal::secret::hide_tokens;
-use tidelog_terminal::{block_on, report, warn};
+use tidelog_admin::{
+    acl, apply, cluster, connections, consume, context, exchange, group, key, mirror, partition,
+    produce, queue, quota, remote, route, schema, security, tail, token, topic, transaction, user,
+    why,
+};
 use tidelog_broker::config::{UnknownVariable, unknown_variables};
 use tidelog_lab::bench;
-use tidelog_text::escape_controls;
-pub use tidelog_terminal::{Failure, Zone, chain};
 pub use tidelog_lab::{audit, demo, local};
+use tidelog_terminal::secret::hide_tokens;
+pub use tidelog_terminal::{Failure, Zone, chain};
+use tidelog_terminal::{block_on, report, warn};
+use tidelog_text::escape_controls;
 
 use self::args::{Cli, Command, TopicSubcommand};
 

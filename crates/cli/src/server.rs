@@ -11,9 +11,9 @@ use futures_util::future::{FutureExt, LocalBoxFuture};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tidelog_broker::config::{ConfigError, LogConfig, LogFormat, MemoryFit};
 use tidelog_broker::{Broker, Config, Environment, LogFilter, StartError, logging};
-use tracing::{error, info, warn};
 use tidelog_lab::local;
 use tidelog_terminal::{Failure, Globals, Interrupt, chain, parse_duration, runtime};
+use tracing::{error, info, warn};
 
 use crate::{cgroup, doctor, version};
 

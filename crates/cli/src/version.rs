@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_broker::{Format, formats};
-use tidelog_types::{FEATURES, Feature, FeatureLevels};
 use tidelog_admin::backup;
-use tidelog_terminal::{output, Column, Failure, Globals, Page};
+use tidelog_broker::{Format, formats};
+use tidelog_terminal::{Column, Failure, Globals, Page, output};
+use tidelog_types::{FEATURES, Feature, FeatureLevels};
 
 const KIND: &str = "version";
 

@@ -7,8 +7,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tidelog_types::acl::AclOperation;
 use tidelog_text::Endpoint;
+use tidelog_types::acl::AclOperation;
 
 /// Decides whether a caller may do something. It is asked for every batch, so it must be fast.
 pub trait Authorizer: Send + Sync + fmt::Debug + 'static {

@@ -12,8 +12,6 @@ use tidelog_types::{ErrorCode, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::features::Features;
-use crate::{audit_writer, ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls, limits};
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::clients::Clients;
@@ -22,6 +20,7 @@ use crate::config::Config;
 use crate::controller::replacement::Replacements;
 use crate::counters::Counters;
 use crate::environment::Environment;
+use crate::features::Features;
 use crate::gate::Gates;
 use crate::groups::coordinator::{Lags, Sessions};
 use crate::identity::Identity;
@@ -35,18 +34,22 @@ use crate::partition::DecompressionBudget;
 use crate::queue_readers::Readers;
 use crate::security::Security;
 use crate::transactions::coordinator::Completions;
+use crate::{
+    ClientMemory, FetchSessions, KafkaCounters, Limit, LimitLog, Pool, RequestCounters, Tls,
+    audit_writer, limits,
+};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 ///
 /// The state of each part is [`Opaque`], which keeps the build short.
 #[derive(Debug)]
 pub struct Core {
-    pub(crate) config: Config,
-    pub(crate) env: Environment,
+    pub config: Config,
+    pub env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) features: Box<dyn Features>,
     pub(crate) security: Opaque<Security>,
-    pub(crate) tls: Opaque<Tls>,
+    pub tls: Opaque<Tls>,
     pub(crate) handshake: Opaque<Arc<Handshake>>,
     /// The Raft service for other brokers. It serves only the handshake until this broker's Raft
     /// node has started, and all Raft traffic after that.
@@ -54,8 +57,8 @@ pub struct Core {
     /// The Raft node. It starts before the broker reaches [`Phase::Running`], so it must be stopped
     /// even if startup never completes.
     pub(crate) node: OnceLock<Node>,
-    pub(crate) counters: Counters,
-    pub(crate) limits: Arc<LimitLog>,
+    pub counters: Counters,
+    pub limits: Arc<LimitLog>,
     kafka_counters: KafkaCounters,
     amqp_counters: RequestCounters,
     sqs_counters: RequestCounters,
@@ -65,7 +68,7 @@ pub struct Core {
     /// The sessions of consumer group members.
     pub(crate) sessions: Opaque<Sessions>,
     /// The measured lag of consumer groups.
-    pub(crate) lags: Opaque<Lags>,
+    pub lags: Opaque<Lags>,
     pub(crate) stop_reservation: StopReservation,
     /// The tasks that finish decided transactions.
     pub(crate) completions: Opaque<Completions>,
@@ -79,11 +82,11 @@ pub struct Core {
     pub(crate) queue_readers: Opaque<Readers>,
     pub(crate) clients: Opaque<Arc<Clients>>,
     client_memory: Arc<ClientMemory>,
-    pub(crate) counts: Counts,
+    pub counts: Counts,
     /// The memory budget for produced batches that are waiting for an ack.
-    pub(crate) in_flight: Pool,
+    pub in_flight: Pool,
     /// The memory budget for batches that were read for consumers but not sent yet.
-    pub(crate) fetched: Pool,
+    pub fetched: Pool,
     /// The memory budget for records that subscriptions have read but HTTP/2 has not sent yet.
     pub(crate) subscribed: Pool,
     /// The memory budget for partially received requests and large unsent responses.

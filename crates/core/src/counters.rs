@@ -10,14 +10,14 @@ use crate::Reservation;
 
 /// A number that only goes up.
 #[derive(Debug, Default)]
-pub(crate) struct Counter(AtomicU64);
+pub struct Counter(AtomicU64);
 
 impl Counter {
-    pub(crate) fn add(&self, count: u64) {
+    pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    pub(crate) fn value(&self) -> u64 {
+    pub fn value(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -49,11 +49,11 @@ impl ByCode {
 
 /// The traffic of one replica.
 #[derive(Debug, Default)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     /// Bytes of batches that were acked.
-    pub(crate) produced_bytes: Counter,
+    pub produced_bytes: Counter,
     /// Bytes of batches that were sent to consumers.
-    pub(crate) fetched_bytes: Counter,
+    pub fetched_bytes: Counter,
 }
 
 /// A number that goes up and down.
@@ -101,15 +101,15 @@ impl Drop for GaugeGuard {
 
 /// The counters of one broker, since it started.
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub struct Counters {
     /// Batches that were acked.
     pub(crate) produce_batches: Counter,
     /// Records in acked batches.
-    pub(crate) produce_records: Counter,
+    pub produce_records: Counter,
     /// Bytes of acked batches.
-    pub(crate) produce_bytes: Counter,
+    pub produce_bytes: Counter,
     /// The latency from accepting a batch to its ack.
-    pub(crate) produce_times: Histogram,
+    pub produce_times: Histogram,
     /// Batches that failed with an error.
     pub(crate) produce_errors: ByCode,
     /// Batches rejected by a memory budget or a rate limit.
@@ -125,7 +125,7 @@ pub(crate) struct Counters {
     /// Records sent to consumers.
     pub(crate) fetch_records: Counter,
     /// Bytes of batches sent to consumers.
-    pub(crate) fetch_bytes: Counter,
+    pub fetch_bytes: Counter,
     /// The part of those that followers have served.
     pub(crate) follower_fetch_bytes: Counter,
     /// How long reads of a partition's log took.

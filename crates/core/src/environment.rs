@@ -1,14 +1,14 @@
 //! The broker's external dependencies, which the simulator and tests can replace.
 
-use std::{fmt, io};
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use tidelog_log::Histogram;
 use tidelog_log::disk::{BoundedDisk, Disk, OsDisk, TimedDisk, page_cache_id};
 use tidelog_log::flusher::ThreadFlusher;
-use tidelog_raft::{SystemClock, TcpConnector, ThreadExecutor};
 use tidelog_metadata::Software;
+use tidelog_raft::{SystemClock, TcpConnector, ThreadExecutor};
 use tidelog_types::FeatureLevels;
 use uuid::Uuid;
 
@@ -79,7 +79,7 @@ impl Environment {
     }
 
     /// Runs `work` on the executor for blocking work.
-    pub(crate) async fn blocking<T: Send + 'static>(
+    pub async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
@@ -92,7 +92,7 @@ impl Environment {
     }
 
     /// A random UUID. It comes from `entropy`, so that simulations are repeatable.
-    pub(crate) fn random_uuid(&self) -> Uuid {
+    pub fn random_uuid(&self) -> Uuid {
         let draw = || u128::from((self.node.entropy)());
         uuid::Builder::from_random_bytes((draw() << 64 | draw()).to_be_bytes()).into_uuid()
     }

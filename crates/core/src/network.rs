@@ -7,9 +7,9 @@ use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
 use tidelog_raft::BoxedIo;
+use tidelog_text::Endpoint;
 use tidelog_types::sync::MutexExt;
 use tokio::net::TcpListener;
-use tidelog_text::Endpoint;
 
 use crate::config::HostPort;
 

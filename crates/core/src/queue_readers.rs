@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use tidelog_raft::Coordinator;
 use tidelog_metadata::{Command, Machine, QueueChange};
+use tidelog_raft::Coordinator;
 use tidelog_types::TopicId;
 use tidelog_types::sync::MutexExt;
 use tokio::task::consume_budget;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tidelog_metadata::Machine;
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, GroupName, InvalidGroupText};
+use tidelog_types::{BrokerId, ErrorCode, GroupName, InvalidGroupText, RaftGroupId};
 use tokio::time::Instant;
 
 use crate::{Error, limits};
@@ -27,7 +27,7 @@ impl<'a> PartitionRef<'a> {
 }
 
 /// Converts the `timeout_ms` of an admin request into a deadline.
-pub(crate) fn admin_deadline(timeout_ms: u32) -> Result<Instant, Error> {
+pub fn admin_deadline(timeout_ms: u32) -> Result<Instant, Error> {
     let default = limits::ADMIN_TIMEOUT_DEFAULT;
     Ok(Instant::now() + time(timeout_ms, default, limits::TIMEOUT_MAX, "timeout_ms")?)
 }
@@ -49,7 +49,7 @@ pub(crate) fn topic_name(machine: &Machine, group: RaftGroupId) -> String {
 }
 
 /// Rejects a request that has more than `max` items.
-pub(crate) fn at_most(count: usize, max: usize, what: &str) -> Result<(), Error> {
+pub fn at_most(count: usize, max: usize, what: &str) -> Result<(), Error> {
     if count <= max {
         return Ok(());
     }
@@ -83,7 +83,7 @@ pub fn size(bytes: u32, default: usize, max: usize, what: &str) -> Result<usize,
 }
 
 /// The error for a background task that did not finish, which indicates a bug.
-pub(crate) fn task_failed(err: std::io::Error) -> Error {
+pub fn task_failed(err: std::io::Error) -> Error {
     Error::new(ErrorCode::UnknownServerError, err.to_string())
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn view_failed(err: std::io::Error) -> Error {
 }
 
 /// Validates the group id of a request.
-pub(crate) fn group_name(id: &str) -> Result<GroupName, Error> {
+pub fn group_name(id: &str) -> Result<GroupName, Error> {
     let rejected = |err: InvalidGroupText| Error::new(ErrorCode::InvalidGroupId, err.to_string());
     GroupName::new(id).map_err(rejected)
 }

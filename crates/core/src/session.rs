@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use tidelog_metadata::AclTable;
 use tidelog_state::queue::Delegator;
-use tidelog_types::{RaftGroupId, AUDIT_TOPIC, ErrorCode};
+use tidelog_text::{Endpoint, ListenerId};
+use tidelog_types::{AUDIT_TOPIC, ErrorCode, RaftGroupId};
 use tokio::time::Instant;
 use tracing::debug;
-use tidelog_text::{Endpoint, ListenerId};
 
 use crate::auth::{Caller, Operation, Principal, Resource};
 use crate::clients::{Connection, Consumer};
@@ -149,14 +149,14 @@ impl Session {
     }
 
     /// Lists a consumer with the caller's connection.
-    pub(crate) fn touch_consumer(&self, consumer: Consumer<'_>) {
+    pub fn touch_consumer(&self, consumer: Consumer<'_>) {
         if let Some(connection) = &self.connection {
             connection.touch(consumer);
         }
     }
 
     /// Undoes [`Session::touch_consumer`].
-    pub(crate) fn forget_consumer(&self, consumer: Consumer<'_>) {
+    pub fn forget_consumer(&self, consumer: Consumer<'_>) {
         if let Some(connection) = &self.connection {
             connection.forget(consumer);
         }
@@ -218,7 +218,7 @@ impl Session {
 
     /// The caller, for tasks that the broker later does on its behalf. An anonymous caller
     /// counts only while ACLs restrict it.
-    pub(crate) fn as_delegator(&self) -> Option<Delegator> {
+    pub fn as_delegator(&self) -> Option<Delegator> {
         let mut delegator = Delegator::default();
         self.login.user().clone_into(&mut delegator.user);
         delegator.groups = self.login.groups.to_vec();
@@ -230,7 +230,7 @@ impl Session {
 
     /// Like [`Session::authorize`] for the cluster, but mode `warn` tolerates nothing. Otherwise any
     /// client could give itself a permission before the ACLs are enforced.
-    pub(crate) fn authorize_strictly(&self, operation: Operation) -> Result<(), Error> {
+    pub fn authorize_strictly(&self, operation: Operation) -> Result<(), Error> {
         self.check_login()?;
         let verdict = match self.verdict(operation, Resource::Cluster) {
             Verdict::Tolerated => {
@@ -244,7 +244,7 @@ impl Session {
     }
 
     /// Fails if the caller's credential has expired or was revoked.
-    pub(crate) fn check_login(&self) -> Result<(), Error> {
+    pub fn check_login(&self) -> Result<(), Error> {
         if self.login.is_anonymous() {
             return Ok(());
         }
@@ -339,13 +339,13 @@ impl Session {
     }
 
     /// Whether a listing may show `resource` to the caller.
-    pub(crate) fn may_describe(&self, resource: Resource<'_>) -> bool {
+    pub fn may_describe(&self, resource: Resource<'_>) -> bool {
         self.is_allowed(Operation::Describe, resource)
     }
 
     /// Whether Kafka's `ListGroups` may show a group to the caller. As in Kafka, `Describe` on the
     /// cluster shows every group, even one that an ACL denies.
-    pub(crate) fn may_list_kafka_group(&self, id: &str) -> bool {
+    pub fn may_list_kafka_group(&self, id: &str) -> bool {
         self.may_describe(Resource::Cluster) || self.may_describe(Resource::Group(id))
     }
 
@@ -355,7 +355,7 @@ impl Session {
     }
 
     /// A call of this caller to the leader of `group`.
-    pub(crate) fn leader_call<'a>(
+    pub fn leader_call<'a>(
         &self,
         cluster: &'a Cluster,
         group: RaftGroupId,
@@ -365,12 +365,12 @@ impl Session {
         LeaderCall::new(cluster, group, policy, deadline).forwarding(self.may_forward())
     }
 
-    pub(crate) fn is_broker(&self) -> bool {
+    pub fn is_broker(&self) -> bool {
         matches!(self.origin, Origin::Peer | Origin::Local)
     }
 
     /// Whether the caller's connection may carry a password or a token.
-    pub(crate) fn is_private(&self) -> bool {
+    pub fn is_private(&self) -> bool {
         self.origin == Origin::Client { is_private: true }
     }
 
@@ -384,7 +384,7 @@ impl Session {
     }
 
     /// Completes the leader hint of an error with the leader's address on the caller's listener.
-    pub(crate) fn locate(&self, mut error: Error) -> Error {
+    pub fn locate(&self, mut error: Error) -> Error {
         if let Some(hint) = error.leader.take() {
             error.leader =
                 self.core.running().map(|cluster| cluster.locate(hint, &self.listener()));

@@ -1,7 +1,7 @@
 //! Tools for trying out and testing Tidelog: a local cluster, a failover demo, benchmarks, and an
 //! audit that compares the records read back with those acknowledged.
 
-pub(crate) mod bench;
+pub mod bench;
 pub mod demo;
 pub mod local;
 

@@ -7,13 +7,16 @@
 //! Because the check happens before the proposal, two concurrent requests can each pass it and
 //! together violate a rule. The rules only catch users' mistakes: no invariant may depend on them.
 
-use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
 use tidelog_state::Rejection;
+use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
 
 use crate::config::resolve;
 use crate::config_key::truncate;
 use crate::config_overrides::{Catalog, invalid_config};
-use crate::{AssignmentTarget, Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, Machine, Topic, TopicConfig};
+use crate::{
+    AssignmentTarget, Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue,
+    Machine, Topic, TopicConfig,
+};
 
 const COMPACTS_PROTECTED: &str = "a topic that protects its queues cannot be compacted, because \
     compaction deletes unfinished records: set cleanup.policy=delete or queue.protection=false";

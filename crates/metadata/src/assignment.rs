@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode, Timestamp, TopicId};
 use tidelog_state::Rejection;
+use tidelog_types::{BrokerId, ErrorCode, Timestamp, TopicId};
 
 use crate::topics::topic_name;
 use crate::{Change, Machine, Outcome, Partition, REPLICATION_FACTOR_MAX, Reply};

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId, Timestamp, TopicId};
 use tidelog_state::Rejection;
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId, Timestamp, TopicId};
 
 use crate::{Change, Machine, Outcome, Partition, PartitionMove, Reply};
 

@@ -1,7 +1,7 @@
 //! Brokers as the metadata records them.
 
-use tidelog_types::{BrokerId, FeatureLevels, Incarnation, NodeId};
 use tidelog_state::ClusterId;
+use tidelog_types::{BrokerId, FeatureLevels, Incarnation, NodeId};
 
 use crate::Software;
 

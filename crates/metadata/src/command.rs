@@ -3,10 +3,13 @@
 //! The proposer chooses all random values (ids, tokens and the broker at which round-robin
 //! placement starts) and puts them into the command, so that every replica gets the same result.
 
-use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 use tidelog_state::ClusterId;
+use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 
-use crate::{BrokerSpec, ClusterSetting, MirrorChange, PlannedMove, QueueChange, SchemaChange, SecurityChange, TieringChange};
+use crate::{
+    BrokerSpec, ClusterSetting, MirrorChange, PlannedMove, QueueChange, SchemaChange,
+    SecurityChange, TieringChange,
+};
 
 /// A command to the metadata Raft group. Every command is safe to propose again if its response was
 /// lost.

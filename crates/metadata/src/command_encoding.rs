@@ -2,7 +2,10 @@
 
 use crate::legacy::{FormAtFirstLevel, RaisedLevel};
 use crate::software::SoftwareAsAddress;
-use crate::{AssignmentTarget, BrokerSpec, Command, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove};
+use crate::{
+    AssignmentTarget, BrokerSpec, Command, ConfigChange, ConfigScope, LeaderReport, MembersReport,
+    PartitionMove,
+};
 
 encode_and_decode!(Command, "metadata command");
 

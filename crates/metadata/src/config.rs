@@ -4,9 +4,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use tidelog_state::partition::CompactionPolicy;
 use tidelog_types::Durability;
 use tidelog_types::batch::BATCH_BYTES_MAX;
-use tidelog_state::partition::CompactionPolicy;
 
 use crate::config_spec::{TIMESTAMP_AFTER_MAX_MS, TIMESTAMP_BEFORE_MAX_MS};
 use crate::{CONFIG_KEYS, ConfigKey, ConfigOverrides, ConfigSpec, ConfigType, ConfigValue};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_types::{ErrorCode, FeatureLevel};
 use tidelog_state::Rejection;
+use tidelog_types::{ErrorCode, FeatureLevel};
 
 use crate::config_key::truncate;
 use crate::leaders::LEADER_RACKS;

@@ -17,7 +17,10 @@ use tidelog_types::FeatureLevel;
 use self::IfOmitted::{Keep, Reset};
 use crate::ConfigKey;
 use crate::config_rule::Rule;
-use crate::event_config::{DEDUP_WINDOW_MS, DEDUP_WINDOW_MS_DEFAULT, KEY_HASH, KEY_INDEX, KEY_PARTITION_DELIMITER, KEY_SCHEMA_VALIDATION, KEY_VERSIONS, RECORD_FORMAT, VALUE_SCHEMA_VALIDATION};
+use crate::event_config::{
+    DEDUP_WINDOW_MS, DEDUP_WINDOW_MS_DEFAULT, KEY_HASH, KEY_INDEX, KEY_PARTITION_DELIMITER,
+    KEY_SCHEMA_VALIDATION, KEY_VERSIONS, RECORD_FORMAT, VALUE_SCHEMA_VALIDATION,
+};
 use crate::leaders::LEADER_RACKS;
 use crate::queues::QUEUE_PROTECTION;
 use crate::size_limit::PARTITION_MAX_BYTES;

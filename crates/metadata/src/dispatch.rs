@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
-use tidelog_types::{ErrorCode, PartitionId, ProducerId, RaftGroupId, Timestamp};
 use tidelog_state::Rejection;
+use tidelog_types::{ErrorCode, PartitionId, ProducerId, RaftGroupId, Timestamp};
 
 use crate::config_overrides::{Catalog, invalid_config};
 use crate::machine::{PRODUCER_IDS_PER_BLOCK, unknown_topic};
 use crate::queues::QUEUE_PROTECTION;
-use crate::{AssignmentTarget, Change, Command, ConfigChange, ConfigScope, Machine, MirrorChange, Outcome, Reply, TopicState};
+use crate::{
+    AssignmentTarget, Change, Command, ConfigChange, ConfigScope, Machine, MirrorChange, Outcome,
+    Reply, TopicState,
+};
 
 impl Machine {
     pub(crate) fn dispatch(

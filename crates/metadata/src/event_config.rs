@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 use tidelog_state::Rejection;
+use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 
 use crate::config_overrides::invalid_config;
 use crate::{ConfigKey, ConfigOverrides, ConfigValue};

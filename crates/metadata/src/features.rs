@@ -1,9 +1,11 @@
 //! The cluster's feature level: checking it and raising it. Compare KIP-584.
 
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Timestamp};
 use tidelog_state::{Rejection, codec};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Timestamp};
 
-use crate::{Broker, Change, Command, ConfigKey, ConfigSpec, Machine, Outcome, Reply, TieringChange};
+use crate::{
+    Broker, Change, Command, ConfigKey, ConfigSpec, Machine, Outcome, Reply, TieringChange,
+};
 
 impl Machine {
     /// The cluster's feature level.

@@ -19,8 +19,8 @@
 
 use std::sync::Arc;
 
-use tidelog_types::FeatureLevel;
 use tidelog_state::codec::{DecodeError, Reader, Writer};
+use tidelog_types::FeatureLevel;
 
 use crate::mirrors::Ledgers;
 use crate::{Command, ConfigOverrides, Machine, QueueTables, TieringTables};

@@ -93,7 +93,10 @@ mod topic_table;
 mod topics;
 
 pub use balancer::{BalancerMode, ClusterSetting, MoveReason, PlannedMove};
-pub use broker::{ADDRESS_BYTES_MAX, Address, BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, LISTENERS_MAX, RACK_BYTES_MAX};
+pub use broker::{
+    ADDRESS_BYTES_MAX, Address, BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, LISTENERS_MAX,
+    RACK_BYTES_MAX,
+};
 pub use change::Change;
 pub use command::{
     AssignmentTarget, Command, ConfigChange, ConfigScope, LeaderReport, MembersReport,
@@ -131,4 +134,7 @@ pub use software::Software;
 pub use tiering::{
     Claims, Custody, DeletedTopic, RestorePlan, TierMode, TierPolicy, TieringChange, TieringTables,
 };
-pub use topic::{Leader, Leaving, PARTITIONS_PER_TOPIC_DEFAULT, PARTITIONS_PER_TOPIC_MAX, Partition, PartitionState, REPLICATION_FACTOR_DEFAULT_MAX, REPLICATION_FACTOR_MAX, Topic, TopicState};
+pub use topic::{
+    Leader, Leaving, PARTITIONS_PER_TOPIC_DEFAULT, PARTITIONS_PER_TOPIC_MAX, Partition,
+    PartitionState, REPLICATION_FACTOR_DEFAULT_MAX, REPLICATION_FACTOR_MAX, Topic, TopicState,
+};

@@ -4,15 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use tidelog_state::{ClusterId, DecodeError, Rejection};
 use tidelog_types::batch::Codec;
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Incarnation, LogPosition, NodeId, PartitionId, RaftGroupId, Timestamp, TopicId, TopicName};
-use tidelog_state::{ClusterId, Rejection, DecodeError};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, Incarnation, LogPosition, NodeId, PartitionId, RaftGroupId,
+    Timestamp, TopicId, TopicName,
+};
 
 use crate::balancer::BalancerTables;
 use crate::config::resolve;
 use crate::mirrors::Ledgers;
 use crate::topic_table::TopicTable;
-use crate::{Broker, CONFIG_KEYS, Change, Command, ConfigEntry, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, MirrorTables, Outcome, Partition, QueueTables, Reply, SchemaTables, ScopedConfig, SecurityTables, TieringTables, TimestampPolicy, Topic, TopicConfig, TopicState};
+use crate::{
+    Broker, CONFIG_KEYS, Change, Command, ConfigEntry, ConfigKey, ConfigOverrides, ConfigScope,
+    ConfigValue, MirrorTables, Outcome, Partition, QueueTables, Reply, SchemaTables, ScopedConfig,
+    SecurityTables, TieringTables, TimestampPolicy, Topic, TopicConfig, TopicState,
+};
 
 /// How many producer ids a broker gets at a time.
 pub const PRODUCER_IDS_PER_BLOCK: u32 = 1_000;

@@ -23,11 +23,14 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode, NodeId, RaftGroupId, plural};
 use tidelog_state::Rejection;
+use tidelog_types::{BrokerId, ErrorCode, NodeId, RaftGroupId, plural};
 
 use crate::machine::unknown_topic;
-use crate::{Broker, Change, Leaving, Machine, MembersReport, Outcome, Partition, PartitionMove, REPLICATION_FACTOR_MAX, Reply, TopicState};
+use crate::{
+    Broker, Change, Leaving, Machine, MembersReport, Outcome, Partition, PartitionMove,
+    REPLICATION_FACTOR_MAX, Reply, TopicState,
+};
 
 impl Machine {
     /// Assigns partitions to new lists of brokers, atomically.

@@ -1,9 +1,9 @@
 //! The result of a metadata command, and its encoding. The controller sends it back to the broker
 //! that forwarded the command.
 
-use tidelog_types::{FeatureLevel, Incarnation, NodeId, ProducerId, TopicId};
-use tidelog_state::{Rejection, ClusterId};
 use tidelog_state::codec::{self, DecodeError};
+use tidelog_state::{ClusterId, Rejection};
+use tidelog_types::{FeatureLevel, Incarnation, NodeId, ProducerId, TopicId};
 
 /// The result of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,12 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Incarnation, NodeId, RaftGroupId, Timestamp, canary, plural};
 use tidelog_state::{ClusterId, Rejection};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, Incarnation, NodeId, RaftGroupId, Timestamp, canary, plural,
+};
 
 use crate::balancer::BalancerTables;
 use crate::machine::unknown_broker;
-use crate::{BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, Change, Machine, Outcome, Partition, Reply};
+use crate::{
+    BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, Change, Machine, Outcome, Partition, Reply,
+};
 
 impl Machine {
     /// Bootstraps the cluster. A retry with the same cluster id succeeds without effect.

@@ -1,13 +1,16 @@
 //! The snapshot format of the metadata.
 
-use tidelog_types::{BrokerId, FeatureLevel, TopicId};
 use tidelog_state::ClusterId;
 use tidelog_state::codec::{self, ByKey, DecodeError, Keyed, Reader, Stored, TAGGED, Writer};
+use tidelog_types::{BrokerId, FeatureLevel, TopicId};
 
 use crate::config_overrides::Catalog;
 use crate::legacy::{self, OptionalQueues, RaisedLevel};
 use crate::software::SoftwareAsAddress;
-use crate::{Address, Broker, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState, Topic, TopicState};
+use crate::{
+    Address, Broker, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState, Topic,
+    TopicState,
+};
 
 /// The newest snapshot version that this build reads and writes.
 pub const VERSION: u8 = TAGGED;

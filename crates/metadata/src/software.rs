@@ -10,8 +10,8 @@
 //! broker is downgraded to an old build and registers again, it replaces all its addresses, which
 //! drops its outdated entry. The recorded versions are therefore correct with any mix of builds.
 
-use tidelog_types::{FeatureLevel, FeatureLevels};
 use tidelog_state::codec::{DecodeError, Reader, Writer};
+use tidelog_types::{FeatureLevel, FeatureLevels};
 
 use crate::Address;
 

@@ -4,8 +4,8 @@ use std::ops::Index;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use tidelog_types::TopicId;
 use tidelog_state::codec::ByKey;
+use tidelog_types::TopicId;
 
 use crate::diff::differing;
 use crate::{Partition, Topic};

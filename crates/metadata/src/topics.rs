@@ -2,13 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, NodeId, PartitionId, RaftGroupId, Timestamp, TopicId, TopicName, plural};
 use tidelog_state::{PARTITIONS_MAX, Rejection, TOPICS_MAX};
+use tidelog_types::{
+    BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, NodeId, PartitionId, RaftGroupId, Timestamp,
+    TopicId, TopicName, plural,
+};
 
 use crate::config_overrides::Catalog;
 use crate::config_spec::DELETION_PROTECTION;
 use crate::machine::unknown_topic;
-use crate::{Broker, Change, Command, ConfigOverrides, Machine, Outcome, PARTITIONS_PER_TOPIC_DEFAULT, PARTITIONS_PER_TOPIC_MAX, Partition, PartitionState, REPLICATION_FACTOR_DEFAULT_MAX, REPLICATION_FACTOR_MAX, Reply, Topic, TopicState, place};
+use crate::{
+    Broker, Change, Command, ConfigOverrides, Machine, Outcome, PARTITIONS_PER_TOPIC_DEFAULT,
+    PARTITIONS_PER_TOPIC_MAX, Partition, PartitionState, REPLICATION_FACTOR_DEFAULT_MAX,
+    REPLICATION_FACTOR_MAX, Reply, Topic, TopicState, place,
+};
 
 impl Machine {
     /// Creates the topic of a `CreateTopic` command.

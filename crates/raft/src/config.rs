@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use tidelog_log as log;
 use tidelog_state::{group, partition, transaction};
 use tidelog_types::batch::Info;
-use tidelog_types::{canary, LogIndex, LogPosition, NodeId, Offset, Term, Timestamp};
+use tidelog_types::{LogIndex, LogPosition, NodeId, Offset, Term, Timestamp, canary};
 
 use crate::runtime::Runtime;
 
@@ -105,7 +105,7 @@ pub(crate) enum Outcome {
     /// The result from a partition's state machine.
     Partition(partition::Outcome),
     /// The result from the metadata state machine.
-    Metadata(Result<tidelog_metadata::Outcome, tidelog_metadata::Rejection>),
+    Metadata(Result<tidelog_metadata::Outcome, tidelog_state::Rejection>),
     /// The result from a coordinator's state machine.
     Group(Result<group::Outcome, group::Rejection>),
     /// The result of a transaction command on a coordinator.

@@ -13,7 +13,7 @@ const DEFAULT_PORT: u16 = 7071;
 ///
 /// # Errors
 /// If an entry is not an address, or the list is empty.
-pub(crate) fn normalize(list: &[impl AsRef<str>]) -> Result<Vec<String>, Failure> {
+pub fn normalize(list: &[impl AsRef<str>]) -> Result<Vec<String>, Failure> {
     let entries = list.iter().flat_map(|entry| entry.as_ref().split(',')).map(str::trim);
     let normalized = entries.filter(|entry| !entry.is_empty()).map(|entry| {
         let invalid = || Failure::usage(format!("broker address {entry:?} is not host:port"));

@@ -5,7 +5,7 @@ use tidelog_client::Compression;
 
 /// A compression codec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Codec {
+pub enum Codec {
     /// No compression
     None,
     /// Gzip: slow

@@ -11,7 +11,7 @@ use crate::{Failure, Globals, Target};
 ///
 /// # Errors
 /// If the user declines, or there is no terminal to prompt on.
-pub(crate) fn confirm(globals: &Globals, consequence: &str) -> Result<(), Failure> {
+pub fn confirm(globals: &Globals, consequence: &str) -> Result<(), Failure> {
     confirm_local(globals, &format!("on {}, {consequence}", Target::find(globals)?))
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn confirm(globals: &Globals, consequence: &str) -> Result<(), Failur
 ///
 /// # Errors
 /// If the user declines, or there is no terminal to prompt on.
-pub(crate) fn confirm_local(globals: &Globals, consequence: &str) -> Result<(), Failure> {
+pub fn confirm_local(globals: &Globals, consequence: &str) -> Result<(), Failure> {
     if globals.yes {
         return Ok(());
     }
@@ -33,7 +33,7 @@ pub(crate) fn confirm_local(globals: &Globals, consequence: &str) -> Result<(), 
 }
 
 /// Whether there is a terminal to prompt on.
-pub(crate) fn is_interactive() -> bool {
+pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 

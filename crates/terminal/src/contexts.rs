@@ -31,7 +31,7 @@ use crate::{CredentialOptions, Failure, TlsOptions};
 /// A named cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Context {
+pub struct Context {
     /// The bootstrap brokers.
     pub(crate) bootstrap: Vec<String>,
     /// The expected cluster ID. If set, commands reject any other cluster.
@@ -50,7 +50,7 @@ pub(crate) struct Context {
 /// Invariant: `current` names an existing context, and every context has a bootstrap address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Contexts {
+pub struct Contexts {
     /// The context that commands use by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) current: Option<String>,
@@ -60,7 +60,7 @@ pub(crate) struct Contexts {
 }
 
 /// Returns the file's path, or `None` if no environment variable determines it.
-pub(crate) fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+pub fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     if let Some(path) = set("TIDELOG_CONFIG") {
         return Some(expand_home(&path));

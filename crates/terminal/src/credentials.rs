@@ -22,7 +22,7 @@ pub(crate) const PASSWORD: &str = "TIDELOG_PASSWORD";
 const PASSWORD_FILE: &str = "TIDELOG_PASSWORD_FILE";
 
 /// All environment variables that hold or name credentials.
-pub(crate) const VARIABLES: [&str; 5] = [TOKEN, TOKEN_FILE, USER, PASSWORD, PASSWORD_FILE];
+pub const VARIABLES: [&str; 5] = [TOKEN, TOKEN_FILE, USER, PASSWORD, PASSWORD_FILE];
 
 /// The flags for credentials, which apply to every command.
 #[derive(Args, Clone, Debug, Default)]
@@ -61,7 +61,7 @@ impl CredentialFlags {
 /// either a token or a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct CredentialOptions {
+pub struct CredentialOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -179,8 +179,7 @@ mod tests {
 
     /// Resolves `flags` and the variables in `set`, with a context for the user ada.
     fn resolve(flags: &str, set: &[(&str, &str)]) -> String {
-        let cli =
-            Cli::parse_from(["tidelog"].into_iter().chain(flags.split_whitespace()));
+        let cli = Cli::parse_from(["tidelog"].into_iter().chain(flags.split_whitespace()));
         let variable = |name: &str| set.iter().find(|it| it.0 == name).map(|it| it.1.into());
         let context = toml::from_str("user = 'ada'\npassword_file = 'ada.pw'").unwrap();
         match CredentialOptions::resolve(&cli.globals.credentials, variable, Some(context)) {

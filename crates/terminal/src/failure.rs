@@ -1,8 +1,8 @@
 //! Command errors and exit codes.
 
 use std::error::Error;
-use std::{fmt, io};
 use std::process::ExitCode;
+use std::{fmt, io};
 
 use tidelog_text::escape_controls;
 use tidelog_types::ErrorCode;
@@ -13,7 +13,7 @@ use crate::secret::hide_tokens;
 /// because other programs match on all of those.
 const UNAUTHENTICATED: u8 = 5;
 /// The exit code for a missing permission.
-pub(crate) const DENIED: u8 = 6;
+pub const DENIED: u8 = 6;
 /// The exit code for an append whose condition does not hold.
 const CONFLICT: u8 = 7;
 

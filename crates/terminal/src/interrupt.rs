@@ -14,7 +14,7 @@ const INTERRUPTED: i32 = 130;
 ///
 /// The first signal requests a graceful stop. The second exits the process immediately.
 #[derive(Clone, Debug)]
-pub(crate) struct Interrupt {
+pub struct Interrupt {
     requested: watch::Receiver<bool>,
 }
 

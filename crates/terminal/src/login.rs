@@ -12,7 +12,7 @@ use crate::{CredentialOptions, Failure, Globals, secret};
 
 /// A secret that authenticates the caller.
 #[derive(Clone)]
-pub(crate) enum Login {
+pub enum Login {
     /// `file` is set if the client can read the token from it again, after it was renewed.
     Token {
         token: String,

@@ -53,7 +53,7 @@ impl Zone {
 
 /// Returns the current system time.
 #[must_use]
-pub(crate) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     Timestamp(jiff::Timestamp::now().as_millisecond())
 }
 

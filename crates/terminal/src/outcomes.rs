@@ -6,7 +6,7 @@ use crate::{Exit, Failure};
 
 /// Counts the successful items and keeps the errors of the failed ones.
 #[derive(Debug, Default)]
-pub(crate) struct Outcomes {
+pub struct Outcomes {
     succeeded: usize,
     failed: Vec<Failure>,
 }

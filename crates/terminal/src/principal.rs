@@ -5,7 +5,7 @@ use tidelog_types::acl::validate_principal;
 use tidelog_types::user::validate_user_name;
 
 /// Parses `User:NAME` or `Group:NAME`. Any other text is the name of a user.
-pub(crate) fn principal(text: &str) -> Result<String, String> {
+pub fn principal(text: &str) -> Result<String, String> {
     let (kind, name) = match text.split_once(':') {
         Some((kind, name)) if kind.eq_ignore_ascii_case("user") => ("User", name),
         Some((kind, name)) if kind.eq_ignore_ascii_case("group") => ("Group", name),
@@ -23,13 +23,13 @@ pub(crate) fn principal(text: &str) -> Result<String, String> {
 }
 
 /// Parses the name of a user, with or without `User:`.
-pub(crate) fn user_name(text: &str) -> Result<String, String> {
+pub fn user_name(text: &str) -> Result<String, String> {
     let name = principal(text)?.strip_prefix("User:").map(str::to_owned);
     name.ok_or_else(|| "expected a user, not a group".to_owned())
 }
 
 /// The name in a principal, if it could be that of a user that the cluster stores.
-pub(crate) fn stored_user(principal: &str) -> Option<&str> {
+pub fn stored_user(principal: &str) -> Option<&str> {
     principal.strip_prefix("User:").filter(|name| validate_user_name(name).is_ok())
 }
 

@@ -11,7 +11,7 @@ use crate::thousands;
 const REDRAWS_PER_SECOND: u8 = 10;
 
 /// Creates a progress bar, which is hidden if stderr is not a terminal.
-pub(crate) fn bar(what: &'static str, total: u64) -> ProgressBar {
+pub fn bar(what: &'static str, total: u64) -> ProgressBar {
     if !stderr().is_terminal() {
         return ProgressBar::hidden();
     }
@@ -24,7 +24,7 @@ pub(crate) fn bar(what: &'static str, total: u64) -> ProgressBar {
 
 /// A progress bar that also shows the current throughput. It is cleared on drop.
 #[derive(Debug)]
-pub(crate) struct ThroughputBar {
+pub struct ThroughputBar {
     bar: ProgressBar,
     seen: (Instant, u64, u64),
 }
@@ -61,7 +61,7 @@ impl ThroughputBar {
 
 /// Reports the progress of one phase of a command, such as "producing".
 #[derive(Debug)]
-pub(crate) struct Step {
+pub struct Step {
     bar: ProgressBar,
     plain: bool,
     what: &'static str,

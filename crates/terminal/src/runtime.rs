@@ -18,7 +18,7 @@ const SMALL_MACHINE_CORES: usize = 4;
 /// get its own copy of the command, and of every future that the command awaits. Inlining puts the
 /// one copy in the caller's codegen unit, so that the commands are spread over the units.
 #[inline]
-pub(crate) fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     run(command.boxed_local())
 }
 
@@ -31,7 +31,7 @@ fn run<T>(command: LocalBoxFuture<'_, Result<T, Failure>>) -> Result<T, Failure>
 }
 
 /// Builds a broker's runtime with `workers` threads. The default depends on the number of cores.
-pub(crate) fn server(workers: Option<usize>) -> Result<Runtime, Failure> {
+pub fn server(workers: Option<usize>) -> Result<Runtime, Failure> {
     build(workers.unwrap_or_else(|| workers_for(cores())))
 }
 

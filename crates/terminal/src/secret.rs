@@ -29,7 +29,7 @@ pub(crate) fn read_file(path: &Path, flag: &str) -> Result<(String, String), Fai
 }
 
 /// Reads a password from a file, or from stdin if `path` is `-`.
-pub(crate) fn read_password(path: &Path, flag: &str) -> Result<String, Failure> {
+pub fn read_password(path: &Path, flag: &str) -> Result<String, Failure> {
     let (text, source) = read_file(path, flag)?;
     password(&text, &source)
 }
@@ -74,12 +74,12 @@ fn only_line<'a>(text: &'a str, source: &str, what: &str) -> Result<&'a str, Fai
 }
 
 /// Whether [`prompt`] can reach the user.
-pub(crate) fn can_prompt() -> bool {
+pub fn can_prompt() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Asks for a password on the terminal, without echoing it.
-pub(crate) fn prompt(question: &str) -> Result<String, Failure> {
+pub fn prompt(question: &str) -> Result<String, Failure> {
     let answer = rpassword::prompt_password(question).map_err(|err| match err.kind() {
         ErrorKind::Interrupted | ErrorKind::UnexpectedEof => {
             Failure::new("cancelled; nothing was changed")
@@ -90,7 +90,7 @@ pub(crate) fn prompt(question: &str) -> Result<String, Failure> {
 }
 
 /// Replaces the secret of each API token in `text`, for a user who passed a token as an argument.
-pub(crate) fn hide_tokens(text: &str) -> String {
+pub fn hide_tokens(text: &str) -> String {
     let hide = |piece: &str| {
         let word = piece.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
         match ApiToken::parse(word) {

@@ -10,17 +10,17 @@ use crate::secret::hide_tokens;
 use crate::{Color, Failure};
 
 /// Prints why a command failed.
-pub(crate) fn report(failure: &Failure, color: Color) {
+pub fn report(failure: &Failure, color: Color) {
     failure.lines().iter().for_each(|line| print_labeled("error", AnsiColor::Red, color, line));
 }
 
 /// Prints a warning on stderr.
-pub(crate) fn warn(color: Color, message: &str) {
+pub fn warn(color: Color, message: &str) {
     print_labeled("warning", AnsiColor::Yellow, color, &hide_tokens(&escape_controls(message)));
 }
 
 /// Names the kinds of state that a move has not carried.
-pub(crate) fn note_differences(color: Color, path: inventory::Path) {
+pub fn note_differences(color: Color, path: inventory::Path) {
     print_labeled("note", AnsiColor::Cyan, color, &path.differences());
 }
 

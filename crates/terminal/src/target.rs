@@ -14,7 +14,7 @@ const CONTEXT: &str = "TIDELOG_CONTEXT";
 
 /// The cluster that a command connects to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub struct Target {
     /// The bootstrap brokers.
     pub(crate) bootstrap: Vec<String>,
     /// The expected cluster ID, if the context specifies one.

@@ -1,7 +1,7 @@
 //! Formats values for messages and table cells.
 
 /// Formats IDs as a comma-separated list, or a dash if there are none.
-pub(crate) fn ids(ids: &[u32]) -> String {
+pub fn ids(ids: &[u32]) -> String {
     if ids.is_empty() {
         return "-".to_owned();
     }
@@ -10,6 +10,6 @@ pub(crate) fn ids(ids: &[u32]) -> String {
 }
 
 /// Formats the value, or a dash for `None`.
-pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

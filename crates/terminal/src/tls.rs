@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use tidelog_text::expand_home;
 use tidelog_client::Tls;
+use tidelog_text::expand_home;
 
 use crate::contexts::saved_path;
 use crate::{Failure, shell_word};
 
 /// The environment variables for `--tls`, `--tls-ca`, `--tls-cert` and `--tls-key`.
-pub(crate) const VARIABLES: [&str; 4] =
+pub const VARIABLES: [&str; 4] =
     ["TIDELOG_TLS", "TIDELOG_TLS_CA", "TIDELOG_TLS_CERT", "TIDELOG_TLS_KEY"];
 
 /// The TLS flags, which apply to every command.
@@ -47,7 +47,7 @@ impl TlsFlags {
 /// The files for a TLS connection. Where this is optional, `None` means plaintext.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TlsOptions {
+pub struct TlsOptions {
     /// The CAs to trust instead of the operating system's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ca: Option<PathBuf>,

@@ -13,7 +13,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// One wait.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub struct Waiting {
     began: Instant,
     timeout: Duration,
     reported: Option<(String, Instant)>,

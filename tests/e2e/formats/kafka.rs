@@ -10,11 +10,19 @@ use std::fmt::Write;
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_kafka_wire::code;
 use tidelog_kafka_wire::messages::consumer_group_heartbeat::TopicPartitions;
-use tidelog_kafka_wire::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
+use tidelog_kafka_wire::messages::create_topics::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 use tidelog_kafka_wire::messages::join_group::JoinGroupRequestProtocol;
-use tidelog_kafka_wire::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use tidelog_kafka_wire::messages::offset_commit::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use tidelog_kafka_wire::messages::sync_group::SyncGroupRequestAssignment;
-use tidelog_kafka_wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateTopicsRequest, DescribeGroupsRequest, FindCoordinatorRequest, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest};
+use tidelog_kafka_wire::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateTopicsRequest,
+    DescribeGroupsRequest, FindCoordinatorRequest, JoinGroupRequest, OffsetCommitRequest,
+    OffsetFetchRequest, SyncGroupRequest,
+};
 
 use super::ask;
 use crate::kafka_client::KafkaClient;

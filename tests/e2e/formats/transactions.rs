@@ -5,8 +5,12 @@ use std::time::Duration;
 
 use tidelog_client::{Client, PartitionId, Record, TopicPartition, Transaction};
 use tidelog_kafka_wire::code;
-use tidelog_kafka_wire::messages::txn_offset_commit::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
-use tidelog_kafka_wire::messages::{EndTxnRequest, InitProducerIdRequest, OffsetFetchRequest, TxnOffsetCommitRequest};
+use tidelog_kafka_wire::messages::txn_offset_commit::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use tidelog_kafka_wire::messages::{
+    EndTxnRequest, InitProducerIdRequest, OffsetFetchRequest, TxnOffsetCommitRequest,
+};
 
 use super::ask;
 use crate::kafka_client::KafkaClient;

@@ -121,7 +121,7 @@ async fn place(cluster: &Cluster, group: &str, targets: &[(u32, i64)]) {
 
 /// The metrics listed in `docs/metrics.md`, except the process metrics.
 fn documented() -> BTreeSet<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/metrics.md");
     let page = std::fs::read_to_string(page).unwrap();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.map(|row| row.split_once('`').unwrap().0.to_owned()).collect()

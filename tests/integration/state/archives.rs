@@ -1,9 +1,14 @@
 //! A partition's archive, and its manifest.
 
-use tidelog_state::archive::{Archive, ArchiveCommand, Damage, Extent, Manifest, ObjectId, Origin, PAGE_ROWS, PartitionBackup, RecoveryPoint, RecoveryPoints, Row, RowKind};
 use tidelog_state::ClusterId;
+use tidelog_state::archive::{
+    Archive, ArchiveCommand, Damage, Extent, Manifest, ObjectId, Origin, PAGE_ROWS,
+    PartitionBackup, RecoveryPoint, RecoveryPoints, Row, RowKind,
+};
 use tidelog_state::partition::{Command, Event, Goal, Machine, Outcome};
-use tidelog_types::{LogIndex, LogPosition, Offset, PartitionId, RaftGroupId, Term, Timestamp, TopicId, batch};
+use tidelog_types::{
+    LogIndex, LogPosition, Offset, PartitionId, RaftGroupId, Term, Timestamp, TopicId, batch,
+};
 
 use crate::bytes::survives_corruption;
 use crate::golden::{check, hex};

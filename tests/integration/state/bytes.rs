@@ -4,9 +4,16 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use tidelog_state::{group, ClusterId, Rejection, DecodeError, TaggedLayout, partition};
-use tidelog_metadata::{Address, BrokerSpec, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove, Software};
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, GroupName, Incarnation, LogIndex, LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId, Term, Timestamp, TopicId, TopicName};
+use tidelog_metadata::{
+    Address, BrokerSpec, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove,
+    Software,
+};
+use tidelog_state::{ClusterId, DecodeError, Rejection, TaggedLayout, group, partition};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, GroupName, Incarnation, LogIndex,
+    LogPosition, MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId,
+    Term, Timestamp, TopicId, TopicName,
+};
 
 use crate::golden::{check, from_hex, hex};
 use crate::model::batch_info;
@@ -151,15 +158,16 @@ fn metadata_snapshot_with_tagged_fields() {
     for version in [7, 9, 11, 15, 16] {
         let legacy = from_hex(&format!("bytes/metadata_snapshot_v{version}.hex"));
         let mut machine = tidelog_metadata::Machine::decode(&legacy).unwrap();
-        let upgrade = |broker: &tidelog_metadata::Broker| tidelog_metadata::Command::RegisterBroker {
-            broker: BrokerSpec {
-                id: broker.id,
-                incarnation: broker.incarnation,
-                rack: broker.rack.clone(),
-                addresses: broker.addresses.clone(),
-                software: Some(software.clone()),
-            },
-        };
+        let upgrade =
+            |broker: &tidelog_metadata::Broker| tidelog_metadata::Command::RegisterBroker {
+                broker: BrokerSpec {
+                    id: broker.id,
+                    incarnation: broker.incarnation,
+                    rack: broker.rack.clone(),
+                    addresses: broker.addresses.clone(),
+                    software: Some(software.clone()),
+                },
+            };
         let mut commands = Vec::from_iter(machine.brokers().map(upgrade));
         commands.push(tidelog_metadata::Command::FinalizeUpgrade { level });
         for command in commands {
@@ -246,7 +254,9 @@ fn group_snapshot() {
     survives_corruption(&bytes, group::Machine::decode);
 }
 
-fn apply_all(machine: &mut tidelog_metadata::Machine) -> impl Iterator<Item = tidelog_metadata::Reply> {
+fn apply_all(
+    machine: &mut tidelog_metadata::Machine,
+) -> impl Iterator<Item = tidelog_metadata::Reply> {
     commands().into_iter().enumerate().map(|(index, command)| {
         let position = LogPosition { term: Term(1), index: LogIndex(index as u64) };
         machine.apply(position, &command, Timestamp(1_700_000_000_000)).reply
@@ -436,7 +446,7 @@ fn every_type_is_read_in_the_tagged_layout() {
         file: &str,
         decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
     ) -> String {
-        let path = format!("{}/state/golden/bytes/{file}.hex", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/golden/bytes/{file}.hex", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).unwrap();
         let last = &text[text.rfind("0000  ").unwrap()..];
         let digits = last.lines().flat_map(|row| row.split_whitespace().skip(1));

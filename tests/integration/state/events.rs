@@ -1,9 +1,14 @@
 //! The topic configs for keys, and the tables of the schema registry.
 
-use tidelog_metadata::{BrokerSpec, Command, ConfigChange, ConfigScope, Machine, SchemaChange, Setting, Software, StoredReference, StoredSchema, VERSIONS_MAX};
+use tidelog_metadata::{
+    BrokerSpec, Command, ConfigChange, ConfigScope, Machine, SchemaChange, Setting, Software,
+    StoredReference, StoredSchema, VERSIONS_MAX,
+};
 use tidelog_state::ClusterId;
 use tidelog_types::schema::{Compatibility, RegistryMode, SchemaFormat, SchemaId};
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp, TopicId};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp, TopicId,
+};
 
 use crate::bytes::survives_corruption;
 use crate::golden::{check, hex};

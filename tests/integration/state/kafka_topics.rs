@@ -3,9 +3,14 @@
 
 use std::time::Duration;
 
-use tidelog_metadata::{AssignmentTarget, BrokerSpec, Command, ConfigChange, ConfigScope, ConfigSource, ConfigSpec, Machine, Outcome, Reply, Software};
+use tidelog_metadata::{
+    AssignmentTarget, BrokerSpec, Command, ConfigChange, ConfigScope, ConfigSource, ConfigSpec,
+    Machine, Outcome, Reply, Software,
+};
 use tidelog_state::ClusterId;
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp, TopicId};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp, TopicId,
+};
 
 use crate::golden::{check, hex};
 

@@ -4,9 +4,15 @@
 
 use std::fmt::Write as _;
 
-use tidelog_metadata::{Address, BrokerSpec, Change, Command, ConfigChange, ConfigScope, LeaderReport, Machine, MembersReport, Outcome, PartitionMove, Reply, Software, TopicState, decode_reply, encode_reply};
+use tidelog_metadata::{
+    Address, BrokerSpec, Change, Command, ConfigChange, ConfigScope, LeaderReport, Machine,
+    MembersReport, Outcome, PartitionMove, Reply, Software, TopicState, decode_reply, encode_reply,
+};
 use tidelog_state::ClusterId;
-use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels, Incarnation, LogIndex, LogPosition, NodeId, PartitionId, RaftGroupId, Term, Timestamp, TopicId};
+use tidelog_types::{
+    BrokerId, FeatureLevel, FeatureLevels, Incarnation, LogIndex, LogPosition, NodeId, PartitionId,
+    RaftGroupId, Term, Timestamp, TopicId,
+};
 
 use crate::golden::{arg, run_all, text_arg};
 

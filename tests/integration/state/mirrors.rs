@@ -1,7 +1,10 @@
 //! Mirrors and write modes in the metadata.
 
+use tidelog_metadata::{
+    Command, Ledger, Machine, MirrorChange, MirrorSettings, MoveReport, SchemaChange, Section,
+    SecurityChange, StoredSchema,
+};
 use tidelog_state::ClusterId;
-use tidelog_metadata::{Command, Ledger, Machine, MirrorChange, MirrorSettings, MoveReport, SchemaChange, Section, SecurityChange, StoredSchema};
 use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::QueueId;
 use tidelog_types::schema::{SchemaFormat, SchemaId};

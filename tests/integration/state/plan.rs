@@ -2,10 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_metadata::plan::{Facts, Proposal, forecast, plan_evacuation, plan_rebalance, plan_replication_factor};
+use tidelog_metadata::plan::{
+    Facts, Proposal, forecast, plan_evacuation, plan_rebalance, plan_replication_factor,
+};
 use tidelog_metadata::{BrokerSpec, Command, LeaderReport, Machine, Partition, RebuildForecast};
 use tidelog_state::{ClusterId, Rejection};
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Incarnation, LogIndex, LogPosition, RaftGroupId, Term, Timestamp, TopicId};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, Incarnation, LogIndex, LogPosition, RaftGroupId, Term,
+    Timestamp, TopicId,
+};
 
 use crate::dice::{Dice, seeds};
 

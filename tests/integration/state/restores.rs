@@ -1,7 +1,7 @@
 //! Tiered topics in the metadata, and restores.
 
-use tidelog_state::archive::ObjectId;
 use tidelog_metadata::{Command, Machine, RestorePlan, SecurityChange, TierMode, TieringChange};
+use tidelog_state::archive::ObjectId;
 use tidelog_state::partition::WriteMode;
 use tidelog_types::{ErrorCode, FeatureLevel, Offset, Term, TopicId};
 

@@ -1,10 +1,15 @@
 //! Users, tokens, ACLs and quotas in the metadata.
 
-use tidelog_metadata::{BrokerSpec, Command, Machine, Reply, Requester, SecurityChange as Change, SecurityTables, Software, Token, USERS_MAX};
+use tidelog_metadata::{
+    BrokerSpec, Command, Machine, Reply, Requester, SecurityChange as Change, SecurityTables,
+    Software, Token, USERS_MAX,
+};
 use tidelog_state::ClusterId;
 use tidelog_types::acl::{Acl, AclOperation, PatternType, Permission, ResourceType};
 use tidelog_types::user::{QuotaKey, ScramMechanism, ScramVerifier};
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp,
+};
 
 use crate::bytes::survives_corruption;
 use crate::dice::{Dice, seeds};

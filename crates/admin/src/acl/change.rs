@@ -6,10 +6,10 @@ use clap::Args;
 use serde::Serialize;
 use tidelog_client::preview::ChangeSet;
 use tidelog_client::{BrokerId, Security};
-use tidelog_types::acl::{Acl, AclFilter, PatternType, Permission};
 use tidelog_terminal::connection::{Risks, connect, warn_unconfirmed};
 use tidelog_terminal::principal::stored_user;
 use tidelog_terminal::{Failure, Globals, Page, confirm, plural, shell_word, warn};
+use tidelog_types::acl::{Acl, AclFilter, PatternType, Permission};
 
 use super::rights::Rights;
 use super::view::{AclView, COLUMNS};

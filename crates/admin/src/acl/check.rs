@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::security::AclCheck;
-use tidelog_types::acl::{Acl, PatternType, ResourceType};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::principal::principal;
 use tidelog_terminal::{DENIED, Failure, Globals, Page};
+use tidelog_types::acl::{Acl, PatternType, ResourceType};
 
 use super::rights::Rights;
 use super::view::AclView;

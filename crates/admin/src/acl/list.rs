@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
-use tidelog_types::acl::{AclFilter, PatternFilter, ResourceType};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::principal::principal;
 use tidelog_terminal::{Failure, Globals};
+use tidelog_types::acl::{AclFilter, PatternFilter, ResourceType};
 
 use super::view::{AclView, COLUMNS};
 

@@ -9,12 +9,12 @@ mod view;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use tidelog_types::acl::Permission;
 use tidelog_terminal::{Failure, Globals};
+use tidelog_types::acl::Permission;
 
 /// Grant, revoke, list and check permissions.
 #[derive(Debug, Subcommand)]
-pub(crate) enum AclCommand {
+pub enum AclCommand {
     /// Allow operations on resources
     #[command(after_help = "Examples:\n  tidelog acl grant alice --produce orders\n  \
         tidelog acl grant CN=billing --consume orders --group billing\n  \
@@ -40,7 +40,7 @@ pub(crate) enum AclCommand {
 }
 
 /// Runs an `acl` subcommand.
-pub(crate) async fn run(globals: &Globals, command: AclCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: AclCommand) -> Result<ExitCode, Failure> {
     match command {
         AclCommand::Grant(args) => change::add(globals, &args, Permission::Allow).await,
         AclCommand::Deny(args) => change::add(globals, &args, Permission::Deny).await,

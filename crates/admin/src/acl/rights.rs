@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use clap::Args;
-use tidelog_types::acl::{Acl, AclOperation, CLUSTER_NAME, PatternType, ResourceType, WILDCARD};
 use tidelog_terminal::Failure;
 use tidelog_terminal::principal::principal;
+use tidelog_types::acl::{Acl, AclOperation, CLUSTER_NAME, PatternType, ResourceType, WILDCARD};
 
 /// A principal, and operations on resources. Each flag can be repeated.
 #[derive(Args, Debug)]

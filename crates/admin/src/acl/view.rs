@@ -1,8 +1,8 @@
 //! ACLs as table rows and JSON.
 
 use serde::Serialize;
-use tidelog_types::acl::Acl;
 use tidelog_terminal::Column;
+use tidelog_types::acl::Acl;
 
 pub(super) const COLUMNS: &[Column] = &[
     Column::text("PRINCIPAL"),

@@ -8,7 +8,7 @@ use tidelog_terminal::principal::principal;
 
 /// Arguments of `tidelog apply`.
 #[derive(Args, Debug)]
-pub(crate) struct ApplyArgs {
+pub struct ApplyArgs {
     #[command(flatten)]
     pub(super) input: DiffArgs,
     /// Validate and show the changes without applying them
@@ -25,7 +25,7 @@ pub(crate) struct ApplyArgs {
 /// Arguments of `tidelog diff`.
 #[derive(Args, Debug)]
 #[command(after_help = FILE_HELP)]
-pub(crate) struct DiffArgs {
+pub struct DiffArgs {
     /// TOML file, folder of such files, or - for stdin; repeatable
     #[arg(short, long = "file", value_name = "FILE", required = true, num_args = 1..)]
     pub(super) files: Vec<PathBuf>,

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use futures_util::FutureExt;
 use tidelog_client::admin::{ConfigSource, NewTopic, TopicDescription};
 use tidelog_client::{Client, Error, ErrorCode};
-use tidelog_types::TopicName;
-use tidelog_terminal::connection::{Risks, describe_latest};
 use tidelog_terminal::Failure;
+use tidelog_terminal::connection::{Risks, describe_latest};
+use tidelog_types::TopicName;
 
 use super::defaults::TopicDefaults;
 use super::difference::{Existing, Pair};

@@ -1,9 +1,9 @@
 //! The files compared with the cluster.
 
 use tidelog_client::{Client, ErrorCode};
-use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_terminal::connection::Risks;
 use tidelog_terminal::{Failure, Outcomes};
+use tidelog_types::partitioner::KEY_HASH_CONFIG;
 
 use super::args::DiffArgs;
 use super::defaults::{self, TopicDefaults};

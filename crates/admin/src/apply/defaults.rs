@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tidelog_metadata::ConfigSpec;
 use tidelog_client::Client;
 use tidelog_client::admin::{ConfigEntry, ConfigSource};
 use tidelog_client::schemas::{Compatibility, Setting};
+use tidelog_metadata::ConfigSpec;
 use tidelog_terminal::Failure;
 
 use super::args::{Prune, Pruning};

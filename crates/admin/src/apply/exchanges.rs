@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_client::Client;
-use tidelog_client::queue::{Binding, Destination, Exchange, ExchangeDescription, QueueDefinition, RouteKind};
+use tidelog_client::queue::{
+    Binding, Destination, Exchange, ExchangeDescription, QueueDefinition, RouteKind,
+};
 use tidelog_terminal::Failure;
 
 use super::args::{Prune, Pruning};

@@ -9,9 +9,9 @@ use serde::Serialize;
 use tidelog_client::admin::ConfigSource;
 use tidelog_client::queue::QueueDefinition;
 use tidelog_client::{Client, Error};
-use tidelog_types::{AUDIT_TOPIC, inventory};
 use tidelog_terminal::connection::{connect, describe_latest};
 use tidelog_terminal::{Column, Failure, Globals, note_differences, warn};
+use tidelog_types::{AUDIT_TOPIC, inventory};
 
 use super::cluster::CALL_TOPICS_MAX;
 use super::folder::Folder;

@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use tidelog_terminal::Failure;
 use tidelog_types::TopicName;
 use toml::{Spanned, Value};
-use tidelog_terminal::Failure;
 
 use super::configs::flatten;
 use super::defaults::DefaultsSpec;
@@ -31,7 +31,7 @@ use crate::exchange::spec::ExchangeSpec;
 /// A topic as declared in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Declared {
-    pub(super) name: TopicName,
+    pub name: TopicName,
     /// The line of the topic's name, for error messages.
     pub(super) location: Location,
     pub(super) partitions: Option<u32>,

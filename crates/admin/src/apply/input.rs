@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tidelog_text::{read_text, read_text_from};
 use tidelog_terminal::{Failure, chain};
+use tidelog_text::{read_text, read_text_from};
 
 use super::defaults::DefaultsSpec;
 use super::file::{self, Declared, Location};

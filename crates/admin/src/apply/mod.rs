@@ -30,20 +30,22 @@ mod startup;
 use std::process::ExitCode;
 
 use tidelog_terminal::connection::{Risks, connect};
-use tidelog_terminal::{Color, Exit, Failure, Globals, Page, block_on, confirm, is_interactive, plural, warn};
+use tidelog_terminal::{
+    Color, Exit, Failure, Globals, Page, block_on, confirm, is_interactive, plural, warn,
+};
 
-pub(crate) use args::{ApplyArgs, DiffArgs};
-pub(crate) use export::{ExportArgs, export};
-pub(crate) use startup::StartupFiles;
-use difference::{Difference, Pair, columns};
-use file::Declared;
 use self::comparison::Comparison;
 use self::passwords::ChangedPasswords;
 use self::reset::Reset;
 use crate::topic::warn_if_ignored;
+pub use args::{ApplyArgs, DiffArgs};
+use difference::{Difference, Pair, columns};
+pub(crate) use export::{ExportArgs, export};
+use file::Declared;
+pub use startup::StartupFiles;
 
 /// Shows the differences between the files and the cluster, and what applying them puts at risk.
-pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failure> {
+pub fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failure> {
     let declared = input::read(&args.files)?;
     block_on(async {
         let client = connect(globals).await?;
@@ -60,7 +62,7 @@ pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failu
 }
 
 /// Makes the cluster match the files.
-pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Failure> {
+pub fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Failure> {
     let declared = input::read(&args.input.files)?;
     block_on(async {
         let client = connect(globals).await?;

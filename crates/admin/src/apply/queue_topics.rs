@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use tidelog_client::Client;
+use tidelog_terminal::{Globals, warn};
 use tidelog_types::batch::BATCH_BYTES_MAX;
 use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_types::queue::PROTECTION_CONFIG;
-use tidelog_terminal::{Globals, warn};
 
 use super::difference::Pair;
 use super::queues::{Destinations, queue_key};

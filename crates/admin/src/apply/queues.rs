@@ -5,9 +5,11 @@ use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 use tidelog_client::Client;
-use tidelog_client::queue::{ConfiguredQueue, Destination, QueueChange, QueueDefinition, RouteKind};
-use tidelog_types::TopicName;
+use tidelog_client::queue::{
+    ConfiguredQueue, Destination, QueueChange, QueueDefinition, RouteKind,
+};
 use tidelog_terminal::Failure;
+use tidelog_types::TopicName;
 
 use super::configs::texts;
 use super::difference::Difference;

@@ -11,8 +11,8 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 use tidelog_client::schemas::{Compatibility, Schema, Schemas, Setting};
 use tidelog_client::{Client, Error};
-use tidelog_types::ErrorCode;
 use tidelog_terminal::Failure;
+use tidelog_types::ErrorCode;
 
 use super::file::Location;
 use super::input::Declarations;

@@ -5,13 +5,15 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize};
-use tidelog_text::parse_size;
 use tidelog_client::Client;
 use tidelog_client::security::QuotaChange;
-use tidelog_types::acl::{Acl, AclFilter, CLUSTER_NAME, PatternType, Permission, ResourceType, UnknownTerm, WILDCARD};
-use tidelog_types::user::{QuotaKey, validate_user_name};
 use tidelog_terminal::principal::{principal, stored_user, user_name};
 use tidelog_terminal::{Failure, secret};
+use tidelog_text::parse_size;
+use tidelog_types::acl::{
+    Acl, AclFilter, CLUSTER_NAME, PatternType, Permission, ResourceType, UnknownTerm, WILDCARD,
+};
+use tidelog_types::user::{QuotaKey, validate_user_name};
 
 use super::args::{Prune, Pruning};
 use super::input::Declarations;

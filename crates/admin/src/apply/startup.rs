@@ -11,7 +11,7 @@ use super::comparison::Comparison;
 use super::input::{self, Declarations};
 
 /// Files that have been read, and checked as far as that is possible without a cluster.
-pub(crate) struct StartupFiles(Declarations);
+pub struct StartupFiles(Declarations);
 
 impl StartupFiles {
     pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, Failure> {

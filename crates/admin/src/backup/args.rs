@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use tidelog_types::TopicName;
 use tidelog_terminal::{Codec, parse_duration};
+use tidelog_types::TopicName;
 
 use crate::topic::key_hash::Partitioner;
 

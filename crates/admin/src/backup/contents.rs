@@ -2,8 +2,8 @@
 
 use std::io::BufRead;
 
-use tidelog_types::TopicName;
 use tidelog_terminal::record::Consumed;
+use tidelog_types::TopicName;
 
 use super::format::{Commit, End, Head};
 use super::positions::Positions;

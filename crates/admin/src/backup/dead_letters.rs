@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use tidelog_client::queue::{Queue, QueueSummary};
 use tidelog_client::{Client, ErrorCode};
-use tidelog_types::{PartitionId, TopicName};
 use tidelog_terminal::Failure;
+use tidelog_types::{PartitionId, TopicName};
 
 use crate::queue::label;
 

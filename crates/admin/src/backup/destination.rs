@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use tidelog_client::admin::{NewTopic, OffsetAt};
 use tidelog_client::{Client, Error, ErrorCode};
+use tidelog_terminal::connection::{describe_current, offsets};
+use tidelog_terminal::{Failure, plural};
 use tidelog_types::TopicName;
 use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_types::queue::PROTECTION_CONFIG;
-use tidelog_terminal::connection::{describe_current, offsets};
-use tidelog_terminal::{Failure, plural};
 
 use super::import::Import;
 use super::stored;

@@ -9,10 +9,10 @@ use std::process::ExitCode;
 use serde::Serialize;
 use tidelog_client::admin::{ConfigSource, OffsetAt, TopicDescription};
 use tidelog_client::{Client, ErrorCode, Isolation, Position, ReadError};
-use tidelog_types::{Offset, TopicName, TopicPartition};
 use tidelog_terminal::connection::{connect, describe_latest, offsets};
 use tidelog_terminal::moment::now;
 use tidelog_terminal::{Column, Failure, Globals, Interrupt, Outcomes, Waiting, Zone};
+use tidelog_types::{Offset, TopicName, TopicPartition};
 
 use super::args::ExportArgs;
 use super::dead_letters::{self, DeadLetterQueue};

@@ -40,7 +40,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::sums::Sum;
 
 /// The latest format version. Increase it for any change that an older reader would misinterpret.
-pub(crate) const VERSION: u32 = 3;
+pub const VERSION: u32 = 3;
 /// A block is the run of lines between two checksum lines. It ends when it reaches either of these
 /// limits.
 pub(super) const BLOCK_LINES_MAX: u64 = 1_000;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tidelog_client::admin::GroupDescription;
 use tidelog_client::{Client, ErrorCode, OffsetCommit};
-use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 use tidelog_terminal::Failure;
+use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
 use super::format::Commit;
 use super::positions::Positions;

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use tidelog_client::{Client, Compression, ErrorCode};
-use tidelog_types::{inventory, PartitionId, TopicName};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals, Interrupt, chain, note_differences, shell_word, warn};
+use tidelog_types::{PartitionId, TopicName, inventory};
 
 use super::args::ImportArgs;
 use super::contents::Contents;

@@ -36,13 +36,13 @@ mod target;
 mod writer;
 
 use tidelog_client::Client;
-use tidelog_types::{FeatureLevel, Offset};
 use tidelog_terminal::Failure;
+use tidelog_types::{FeatureLevel, Offset};
 
 pub(crate) use args::{CopyArgs, ExportArgs, ImportArgs};
 pub(crate) use copy::{run as copy, save_records};
 pub(crate) use export::run as export;
-pub(crate) use format::VERSION;
+pub use format::VERSION;
 pub(crate) use groups::groups_of;
 pub(crate) use import::run as import;
 pub use reader::Damage;

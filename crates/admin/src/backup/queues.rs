@@ -2,9 +2,9 @@
 
 use tidelog_client::queue::{Checkpoint, Lane, QueueSummary, Unfinished};
 use tidelog_client::{Client, ErrorCode};
+use tidelog_terminal::{Failure, Globals, plural, warn};
 use tidelog_types::queue::PROTECTION_CONFIG;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
-use tidelog_terminal::{Failure, Globals, plural, warn};
 
 use super::format::{Head, SavedEntry, SavedLane, SavedProgress, SavedQueue};
 use super::import::Import;

@@ -5,10 +5,13 @@ use std::io::{self, BufRead, Read};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use thiserror::Error;
-use tidelog_types::{GroupName, PartitionId, TopicName};
 use tidelog_terminal::record::{Consumed, parse_consumed, reason};
+use tidelog_types::{GroupName, PartitionId, TopicName};
 
-use super::format::{AFTER_CHECKSUM, BEFORE_CHECKSUM, BLOCK, CHECKSUM_DIGITS, Commit, Crc, END, End, GROUP, Head, LINE_BYTES_MAX, PartitionEnd, VERSION};
+use super::format::{
+    AFTER_CHECKSUM, BEFORE_CHECKSUM, BLOCK, CHECKSUM_DIGITS, Commit, Crc, END, End, GROUP, Head,
+    LINE_BYTES_MAX, PartitionEnd, VERSION,
+};
 use super::sums::Sums;
 
 /// Why a file is not a valid backup. Line numbers start at 1.

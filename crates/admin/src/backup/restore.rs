@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::io::BufRead;
 
 use tidelog_client::{Delivery, Producer};
-use tidelog_types::{Offset, TopicName};
-use tokio::task::yield_now;
 use tidelog_terminal::record::{Consumed, Input};
 use tidelog_terminal::{Failure, chain};
+use tidelog_types::{Offset, TopicName};
+use tokio::task::yield_now;
 
 use super::contents::Contents;
 use super::progress::Progress;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use tidelog_client::schemas::{Registered, SchemaId};
 use tidelog_client::{Client, ErrorCode};
-use tidelog_types::TopicName;
 use tidelog_terminal::Failure;
+use tidelog_types::TopicName;
 
 use super::format::{SavedSchema, SavedSettings, SavedSubjects, SavedVersion};
 

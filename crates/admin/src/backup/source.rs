@@ -6,8 +6,8 @@ use std::io::{self, BufReader, IsTerminal, Read, Seek};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use tidelog_text::{TextReader, expand_home};
 use tidelog_terminal::Failure;
+use tidelog_text::{TextReader, expand_home};
 
 use super::target::{failed, is_stdio};
 

@@ -1,8 +1,8 @@
 //! Reads and checksums the records of a topic in the cluster.
 
 use tidelog_client::{Client, Position, Until};
-use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 use tidelog_terminal::Failure;
+use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 
 use super::progress::Progress;
 use super::sums::Sums;

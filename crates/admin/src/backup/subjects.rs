@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use tidelog_client::ErrorCode;
 use tidelog_client::schemas::{Schema, SchemaId, Setting};
-use tidelog_types::FeatureLevel;
 use tidelog_terminal::{Failure, warn};
+use tidelog_types::FeatureLevel;
 
 use super::format::{SavedSchema, SavedSettings, SavedVersion};
 use super::import::Import;

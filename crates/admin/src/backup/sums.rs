@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_types::{Offset, PartitionId};
 use tidelog_terminal::record::{Consumed, Content};
+use tidelog_types::{Offset, PartitionId};
 
 /// The summaries of all non-empty partitions.
 ///

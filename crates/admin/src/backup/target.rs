@@ -5,9 +5,9 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use tempfile::{Builder, NamedTempFile};
+use tidelog_terminal::{Failure, chain};
 use tidelog_text::expand_home;
 use tidelog_types::TopicName;
-use tidelog_terminal::{Failure, chain};
 
 use super::contents::Contents;
 use super::format::End;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 use tidelog_terminal::record::{Consumed, Content};
+use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
 use super::contents::Contents;
 use super::format::{Commit, Head};

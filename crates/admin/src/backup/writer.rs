@@ -3,11 +3,14 @@
 use std::io::{self, Write};
 
 use serde::Serialize;
-use tidelog_types::{Offset, PartitionId};
 use tidelog_terminal::record::Consumed;
 use tidelog_terminal::{Zone, record};
+use tidelog_types::{Offset, PartitionId};
 
-use super::format::{AFTER_CHECKSUM, BLOCK_BYTES_MAX, BLOCK_LINES_MAX, Commit, Crc, End, Head, PartitionEnd, SavedSchema, SavedSubjects, open};
+use super::format::{
+    AFTER_CHECKSUM, BLOCK_BYTES_MAX, BLOCK_LINES_MAX, Commit, Crc, End, Head, PartitionEnd,
+    SavedSchema, SavedSubjects, open,
+};
 use super::sums::Sums;
 
 /// Writes the lines of a backup. The output is valid only after [`Writer::finish`].

@@ -4,12 +4,12 @@ use std::process::ExitCode;
 
 use indicatif::HumanBytes;
 use serde::Serialize;
-use tidelog_text::{Endpoint, ListenerId};
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, Listener};
-use tidelog_types::{FeatureLevel, FeatureLevels};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, or_dash};
+use tidelog_text::{Endpoint, ListenerId};
+use tidelog_types::{FeatureLevel, FeatureLevels};
 
 use crate::topic::{TopicView, describe};
 
@@ -78,7 +78,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
 }
 
 /// Describes all brokers.
-pub(crate) async fn fetch(client: &Client) -> Result<Vec<BrokerView>, Failure> {
+pub async fn fetch(client: &Client) -> Result<Vec<BrokerView>, Failure> {
     let cluster = client.admin().cluster().await?;
     let mut all: Vec<TopicView> = Vec::new();
     for (_, topic) in describe(client, &[]).await? {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::{CanStop, StopRisk};
-use tidelog_types::{BrokerId, TopicPartition};
-use tokio::time::{Instant, sleep};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Exit, Failure, Globals, Page, parse_duration};
+use tidelog_types::{BrokerId, TopicPartition};
+use tokio::time::{Instant, sleep};
 
 /// How often `--wait` repeats the check.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

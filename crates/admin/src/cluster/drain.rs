@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::Admin;
-use tidelog_types::BrokerId;
-use tokio::time::{Instant, sleep};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::progress::Step;
 use tidelog_terminal::{Failure, Globals, Interrupt, Page, parse_duration, plural};
+use tidelog_types::BrokerId;
+use tokio::time::{Instant, sleep};
 
 /// How often to poll the drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::{BrokerDescription, ClusterDescription, Finalized};
-use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, Page, confirm, ids, warn};
+use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels};
 
 /// Arguments of `cluster finalize-upgrade`.
 #[derive(Args, Debug)]

@@ -8,11 +8,11 @@ use clap::Args;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::admin::{self, BrokerDescription, Health, HealthStatus};
-use tidelog_types::{Timestamp, TopicPartition};
-use tokio::time::{sleep, timeout};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::moment::now;
 use tidelog_terminal::{Exit, Failure, Globals, Interrupt, Output, Page, Zone};
+use tidelog_types::{Timestamp, TopicPartition};
+use tokio::time::{sleep, timeout};
 
 use super::outage::Outage;
 use super::reachability;
@@ -154,7 +154,7 @@ async fn refresh(globals: &Globals, client: &mut Option<Client>) -> Result<Healt
 }
 
 /// Fetches the cluster's health.
-pub(crate) async fn fetch(client: &Client) -> Result<HealthView, Failure> {
+pub async fn fetch(client: &Client) -> Result<HealthView, Failure> {
     let mut view = HealthView::from(client.admin().health().await?);
     view.add_warnings(client).await;
     Ok(view)

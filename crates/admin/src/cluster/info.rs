@@ -30,7 +30,7 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
 }
 
 /// Fetches the summary.
-pub(crate) async fn fetch(client: &Client) -> Result<Info, Failure> {
+pub async fn fetch(client: &Client) -> Result<Info, Failure> {
     let cluster = client.admin().cluster().await?;
     let topics = client.admin().list_topics().await?;
     Ok(Info {

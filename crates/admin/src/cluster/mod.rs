@@ -23,15 +23,15 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use tidelog_terminal::{Failure, Globals, block_on};
 
-pub(crate) use brokers::fetch as brokers;
-pub(crate) use health::fetch as health;
-pub(crate) use info::fetch as info;
 use crate::apply;
 use crate::remote::restore;
+pub use brokers::fetch as brokers;
+pub use health::fetch as health;
+pub use info::fetch as info;
 
 /// Inspect the cluster and manage its brokers.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ClusterCommand {
+pub enum ClusterCommand {
     /// Show the cluster's ID, controller and size
     Info,
     /// Check the cluster's health; exit with 10 if it is unhealthy
@@ -72,7 +72,7 @@ pub(crate) enum ClusterCommand {
 }
 
 /// Runs a `cluster` subcommand.
-pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode, Failure> {
+pub fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode, Failure> {
     match command {
         ClusterCommand::Info => block_on(info::run(globals)),
         ClusterCommand::Health(args) => block_on(health::run(globals, &args)),

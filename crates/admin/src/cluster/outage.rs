@@ -6,8 +6,8 @@ use std::time::Duration;
 use jiff::SignedDuration;
 use serde::Serialize;
 use tidelog_client::admin::BrokerOutage;
-use tidelog_types::{BrokerId, Timestamp};
 use tidelog_terminal::{Zone, plural};
+use tidelog_types::{BrokerId, Timestamp};
 
 /// A dead broker and the status of its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -14,11 +14,11 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::{Admin, CanStop, HealthStatus};
+use tidelog_terminal::connection::connect;
+use tidelog_terminal::{Exit, Failure, Globals, Page, parse_duration};
 use tidelog_types::{BrokerId, ErrorCode};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
-use tidelog_terminal::connection::connect;
-use tidelog_terminal::{Exit, Failure, Globals, Page, parse_duration};
 
 /// The pause between two checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

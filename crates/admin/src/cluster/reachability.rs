@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_text::{HostPort, Endpoint, ListenerId};
 use tidelog_client::admin::BrokerDescription;
+use tidelog_text::{Endpoint, HostPort, ListenerId};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::BrokerDescription;
-use tidelog_types::BrokerId;
 use tidelog_terminal::connection::{connect, require_broker};
 use tidelog_terminal::{Failure, Globals, Page, confirm};
+use tidelog_types::BrokerId;
 
 /// Arguments of `cluster remove`.
 #[derive(Args, Debug)]

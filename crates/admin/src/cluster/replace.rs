@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::admin::{Admin, Health, ReplaceBroker};
-use tidelog_types::BrokerId;
-use tokio::time::{Instant, sleep};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::progress::Step;
 use tidelog_terminal::{Failure, Globals, Interrupt, Page, confirm, parse_duration};
+use tidelog_types::BrokerId;
+use tokio::time::{Instant, sleep};
 
 /// How often the progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,10 +9,12 @@ use std::time::Duration;
 use clap::{Args, ValueEnum, value_parser};
 use serde::Serialize;
 use tidelog_client::admin::{Admin, BrokerDescription};
+use tidelog_terminal::connection::connect;
+use tidelog_terminal::{
+    Exit, Failure, Globals, Interrupt, Page, confirm, ids, parse_duration, plural, warn,
+};
 use tidelog_types::{BrokerId, ErrorCode};
 use tokio::time::{Instant, sleep};
-use tidelog_terminal::connection::connect;
-use tidelog_terminal::{Exit, Failure, Globals, Interrupt, Page, confirm, ids, parse_duration, plural, warn};
 
 /// The pause between two attempts of a step.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

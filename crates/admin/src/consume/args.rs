@@ -1,9 +1,9 @@
 //! Arguments of `tidelog consume` and `tidelog tail`.
 
 use clap::Args;
+use tidelog_terminal::record::Template;
 use tidelog_text::positions::{From, Until};
 use tidelog_types::TopicName;
-use tidelog_terminal::record::Template;
 
 /// Arguments of `tidelog consume`.
 #[derive(Args, Debug)]
@@ -19,7 +19,7 @@ use tidelog_terminal::record::Template;
         counts as consumed once it is printed: if the reader of a pipe dies, records still in the \
         pipe are committed anyway."
 )]
-pub(crate) struct ConsumeArgs {
+pub struct ConsumeArgs {
     /// Topics to read
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,

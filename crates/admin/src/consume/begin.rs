@@ -1,13 +1,13 @@
 //! Builds a reader from `--from`, `--until` and `-p`.
 
-use tidelog_text::positions::{Moment, From, Until};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until as ReadUntil};
-use tidelog_types::{Offset, TopicPartition};
 use tidelog_terminal::connection::offsets::last_records;
 use tidelog_terminal::connection::{offsets, select_partitions};
 use tidelog_terminal::moment::now;
 use tidelog_terminal::{Failure, Globals, Zone};
+use tidelog_text::positions::{From, Moment, Until};
+use tidelog_types::{Offset, TopicPartition};
 
 use super::args::ConsumeArgs;
 use super::bounded::BoundedReader;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use tidelog_client::schemas::{Registered, SchemaId, Schemas};
 use tidelog_schema::{Dependency, InvalidSchema, Schema};
-use tidelog_types::schema::{RecordPart, schema_topics};
 use tidelog_terminal::record::{Consumed, Content};
+use tidelog_types::schema::{RecordPart, schema_topics};
 
 /// How many ids may turn out to be unknown in a topic before no more are looked up for it. Binary data
 /// can look like an id, and must not cost a call for each record.

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_text::positions::{From, Until};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Consumer};
-use tidelog_types::{Offset, TopicPartition};
 use tidelog_terminal::connection::offsets;
 use tidelog_terminal::{Failure, Zone};
+use tidelog_text::positions::{From, Until};
+use tidelog_types::{Offset, TopicPartition};
 
 use super::args::ConsumeArgs;
 use super::begin;

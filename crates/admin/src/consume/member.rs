@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tidelog_client::{Client, CommitError, ConsumeError, Consumer, ConsumerRecord, ReadError};
+use tidelog_terminal::{Failure, Interrupt, Zone, chain, shell_word};
 use tidelog_types::{ErrorCode, GroupName, TopicPartition};
 use tokio::time::{MissedTickBehavior, interval};
-use tidelog_terminal::{Failure, Interrupt, Zone, chain, shell_word};
 
 use super::args::ConsumeArgs;
 use super::begin;

@@ -1,9 +1,9 @@
 //! Validates `-g`, `--instance` and `--from`, and configures a group consumer from them.
 
-use tidelog_text::positions::From;
 use tidelog_client::{Client, ConsumerBuilder, StartPolicy};
-use tidelog_types::{GroupName, InstanceId};
 use tidelog_terminal::{Failure, Zone};
+use tidelog_text::positions::From;
+use tidelog_types::{GroupName, InstanceId};
 
 use super::args::ConsumeArgs;
 use crate::group::{group_name, instance_id};

@@ -15,15 +15,16 @@ use std::process::ExitCode;
 use tidelog_terminal::connection::connect_streaming;
 use tidelog_terminal::{Failure, Globals, Interrupt};
 
-pub(crate) use args::{ConsumeArgs, RecordFormat};
+pub use args::ConsumeArgs;
+pub(crate) use args::RecordFormat;
 pub(crate) use bounded::BoundedReader;
 pub(crate) use decoder::parse_registered;
+use membership::Membership;
 pub(crate) use sink::Sink;
 pub(crate) use stream::{consumed, print_records};
-use membership::Membership;
 
 /// Prints the records of topics.
-pub(crate) async fn run(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
     let membership = Membership::of(args, globals.zone())?;
     let client = connect_streaming(globals, args.rack.as_deref().unwrap_or_default()).await?;
     // Without `--until`, treat a closed stdout like Ctrl-C, so that `consume | head` exits even if

@@ -2,10 +2,10 @@
 
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
-use tidelog_text::escape_controls;
 use tidelog_client::Client;
 use tidelog_terminal::record::{Consumed, Template};
 use tidelog_terminal::{Globals, Zone, record};
+use tidelog_text::escape_controls;
 
 use super::args::RecordFormat;
 use super::decoder::Decoder;

@@ -16,7 +16,7 @@ use crate::queue::label;
 
 /// Manage AMQP exchanges and their bindings.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ExchangeCommand {
+pub enum ExchangeCommand {
     /// Create an exchange
     Create(CreateArgs),
     /// List the exchanges; a built-in one appears only while it has bindings
@@ -97,7 +97,7 @@ const COLUMNS: &[Column] = &[
 const BINDING_COLUMNS: &[Column] = &[Column::text("BINDING")];
 
 /// Runs an `exchange` subcommand.
-pub(crate) async fn run(globals: &Globals, command: ExchangeCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: ExchangeCommand) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     match command {
         ExchangeCommand::Create(args) => {

@@ -10,7 +10,7 @@ use crate::partition::topic_partition;
 
 /// Inspect and delete consumer groups, and reset their offsets.
 #[derive(Debug, Subcommand)]
-pub(crate) enum GroupCommand {
+pub enum GroupCommand {
     /// List all groups with their lag
     #[command(visible_alias = "ls")]
     List,

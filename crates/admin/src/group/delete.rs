@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_types::ErrorCode;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals, Page, confirm, plural, shell_word};
+use tidelog_types::ErrorCode;
 
 use super::args::DeleteArgs;
 use super::name::group_name;

@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use tidelog_client::Client;
-use tidelog_types::{GroupName, Offset, TopicPartition};
 use tidelog_terminal::connection::{connect, select_partitions};
 use tidelog_terminal::{Column, Failure, Globals, Outcomes, confirm, plural, shell_word};
+use tidelog_types::{GroupName, Offset, TopicPartition};
 
 use super::args::{DeleteOffsetsArgs, Selector};
 use super::name::group_name;

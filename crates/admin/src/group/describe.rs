@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use tidelog_client::admin::{Admin, GroupDescription};
-use tokio::time::{MissedTickBehavior, interval};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::connection::offsets::compacted_topics;
 use tidelog_terminal::{Failure, Globals, Interrupt, Outcomes, Output};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::args::DescribeArgs;
 use super::lag::Lag;

@@ -17,7 +17,7 @@ pub(super) struct Lag {
 
 /// A group's lag in one partition. Unknown values are `None`.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct PartitionLag {
+pub struct PartitionLag {
     topic: String,
     partition: u32,
     committed: Option<u64>,

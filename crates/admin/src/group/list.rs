@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use tidelog_client::admin::{Admin, GroupSummary};
-use tokio::time::{Instant, timeout_at};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, or_dash};
+use tokio::time::{Instant, timeout_at};
 
 use super::view::state;
 

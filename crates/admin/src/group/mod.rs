@@ -15,21 +15,21 @@ use std::process::ExitCode;
 use tidelog_client::admin::GroupDescription;
 use tidelog_terminal::{Failure, Globals, block_on};
 
-pub(crate) use args::GroupCommand;
-pub(crate) use lag::PartitionLag;
-pub(crate) use name::{group_name, instance_id};
-pub(crate) use view::GroupView;
+pub use args::GroupCommand;
 use lag::Lag;
+pub use lag::PartitionLag;
+pub(crate) use name::{group_name, instance_id};
+pub use view::GroupView;
 
 /// Returns a group's description, its lag per partition, and the errors from fetching that lag.
-pub(crate) fn views(info: GroupDescription) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
+pub fn views(info: GroupDescription) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
     let group = GroupView::from(&info);
     let Lag { partitions, errors, .. } = Lag::from(info);
     (group, partitions, errors)
 }
 
 /// Runs a `group` subcommand.
-pub(crate) fn run(globals: &Globals, command: GroupCommand) -> Result<ExitCode, Failure> {
+pub fn run(globals: &Globals, command: GroupCommand) -> Result<ExitCode, Failure> {
     match command {
         GroupCommand::List => block_on(list::run(globals)),
         GroupCommand::Describe(args) => block_on(describe::run(globals, &args)),

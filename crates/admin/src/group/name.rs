@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use tidelog_types::{ErrorCode, GroupName, InstanceId};
 use tidelog_terminal::Failure;
+use tidelog_types::{ErrorCode, GroupName, InstanceId};
 
 /// Validates a group ID, so that an invalid one fails before any prompt or request.
 pub(crate) fn group_name(text: &str) -> Result<GroupName, Failure> {

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_text::positions::{Reset, ResetPreview, To, check_offset};
 use tidelog_client::admin::{Admin, OffsetAt, OffsetChange, PerItem};
 use tidelog_client::{Client, Position};
-use tidelog_types::{ErrorCode, GroupName, Offset, TopicPartition};
 use tidelog_terminal::connection::{connect, select_partitions};
 use tidelog_terminal::{Column, Failure, Globals, Outcomes, Zone, confirm, or_dash, plural};
+use tidelog_text::positions::{Reset, ResetPreview, To, check_offset};
+use tidelog_types::{ErrorCode, GroupName, Offset, TopicPartition};
 
 use super::args::{SeekArgs, Selector};
 use super::name::group_name;

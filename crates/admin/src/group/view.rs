@@ -8,7 +8,7 @@ use tidelog_terminal::{Column, Page, or_dash};
 
 /// A group with its members.
 #[derive(Debug, Serialize)]
-pub(crate) struct GroupView {
+pub struct GroupView {
     group: String,
     state: &'static str,
     epoch: u32,

@@ -8,8 +8,8 @@ use clap::Args;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::keys::{Append, AppendError, Expect};
-use tidelog_types::{ErrorCode, Offset, PartitionId, TopicName};
 use tidelog_terminal::{Failure, Globals, Page, plural};
+use tidelog_types::{ErrorCode, Offset, PartitionId, TopicName};
 
 use super::bytes;
 use crate::produce::header;

@@ -14,7 +14,7 @@ use tidelog_terminal::{Failure, Globals};
 
 /// Read a topic by key, and append on a condition.
 #[derive(Debug, Subcommand)]
-pub(crate) enum KeyCommand {
+pub enum KeyCommand {
     /// Print the latest value of a key
     Get(read::GetArgs),
     /// Print the records of a key, each with its version
@@ -28,7 +28,7 @@ pub(crate) enum KeyCommand {
 }
 
 /// Runs a `key` subcommand.
-pub(crate) async fn run(globals: &Globals, command: KeyCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: KeyCommand) -> Result<ExitCode, Failure> {
     let client = connect(globals).await?;
     match command {
         KeyCommand::Get(args) => read::get(globals, &client, args).await,

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::ops::Bound;
 
 use clap::Args;
-use tidelog_text::positions::Moment;
 use tidelog_client::Client;
 use tidelog_client::keys::{Change, Keys, Token};
-use tidelog_types::{PartitionId, TopicName};
 use tidelog_terminal::{Failure, Globals, Interrupt, warn};
+use tidelog_text::positions::Moment;
+use tidelog_types::{PartitionId, TopicName};
 
 use super::bytes;
 use crate::consume::{RecordFormat, Sink, consumed};

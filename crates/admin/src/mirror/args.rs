@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::{ArgAction, Args, Subcommand};
 use tidelog_client::Client;
 use tidelog_client::mirrors::{Mirror, OFFSET_GAP_DEFAULT};
-use tidelog_types::TopicName;
 use tidelog_terminal::parse_duration;
+use tidelog_types::TopicName;
 
 /// Subcommands of `tidelog mirror`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum MirrorCommand {
+pub enum MirrorCommand {
     /// Start copying from the cluster in the file NAME.toml of the brokers' mirror.sources_dir
     Create(CreateArgs),
     /// Show each topic's state and lag, and the reason for a stop

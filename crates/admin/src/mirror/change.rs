@@ -3,8 +3,8 @@
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::mirrors::NewMirror;
-use tidelog_types::TopicName;
 use tidelog_terminal::{Failure, Globals, Page, confirm, plural, warn};
+use tidelog_types::TopicName;
 
 use super::args::{AcceptArgs, CreateArgs, Named};
 use super::recopy::Verdicts;

@@ -13,10 +13,10 @@ use std::process::ExitCode;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals};
 
-pub(crate) use self::args::MirrorCommand;
+pub use self::args::MirrorCommand;
 
 /// Runs a subcommand.
-pub(crate) async fn run(globals: &Globals, command: MirrorCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: MirrorCommand) -> Result<ExitCode, Failure> {
     let client = &connect(globals).await?;
     match command {
         MirrorCommand::Create(args) => change::create(globals, client, args).await,

@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::mirrors::{Mirror, Promotion};
+use tidelog_terminal::{
+    Exit, Failure, Globals, Page, Waiting, Zone, confirm, note_differences, plural, warn,
+};
 use tidelog_types::ErrorCode;
 use tidelog_types::inventory::Path;
-use tidelog_terminal::{Exit, Failure, Globals, Page, Waiting, Zone, confirm, note_differences, plural, warn};
 
 use super::args::{FailoverArgs, PromoteArgs, Selection};
 use super::status::{add_partitions, omissions_json, topics_json};

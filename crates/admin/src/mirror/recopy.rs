@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use tidelog_client::Client;
 use tidelog_client::mirrors::RejoinedTopic;
-use tidelog_types::TopicName;
 use tidelog_terminal::{Column, Failure, Globals, Page, or_dash, plural};
+use tidelog_types::TopicName;
 
 use super::status::{inclusive, range_json};
 use crate::backup::save_records;

@@ -3,8 +3,8 @@
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::mirrors::{Mirror, Rejoin};
-use tidelog_types::inventory::Path;
 use tidelog_terminal::{Failure, Globals, Page, Waiting, confirm, note_differences, plural, warn};
+use tidelog_types::inventory::Path;
 
 use super::args::{RejoinArgs, Selection};
 use super::recopy::Verdicts;

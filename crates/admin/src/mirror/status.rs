@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tidelog_client::Client;
 use tidelog_client::mirrors::{MirrorPartition, MirrorStatus, MirrorTopic, Omission};
-use tidelog_types::Offset;
 use tidelog_terminal::{Column, Failure, Globals, Page, or_dash};
+use tidelog_types::Offset;
 
 use super::args::StatusArgs;
 use crate::move_report;

@@ -9,9 +9,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::mirrors::{Mirror, MirrorPartition, StateComparison};
-use tidelog_types::{ErrorCode, Offset, TopicPartition};
 use tidelog_terminal::progress::Step;
 use tidelog_terminal::{Column, Failure, Globals, Page, Waiting, chain, or_dash, plural, warn};
+use tidelog_types::{ErrorCode, Offset, TopicPartition};
 
 use super::args::VerifyArgs;
 use super::status::copied;

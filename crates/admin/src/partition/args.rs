@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use tidelog_client::admin::PartitionMove;
-use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
 use tidelog_terminal::parse_duration;
+use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
 
 /// Inspect, move and repair partitions.
 #[derive(Debug, Subcommand)]
-pub(crate) enum PartitionCommand {
+pub enum PartitionCommand {
     /// List partitions with their leaders and replicas
     #[command(visible_alias = "ls")]
     List(ListArgs),

@@ -12,11 +12,12 @@ use std::process::ExitCode;
 
 use tidelog_terminal::{Failure, Globals, block_on};
 
-pub(crate) use args::{PartitionCommand, topic_partition};
-pub(crate) use raft::describe_all as rafts;
+pub use args::PartitionCommand;
+pub(crate) use args::topic_partition;
+pub use raft::describe_all as rafts;
 
 /// Runs a `partition` subcommand.
-pub(crate) fn run(globals: &Globals, command: PartitionCommand) -> Result<ExitCode, Failure> {
+pub fn run(globals: &Globals, command: PartitionCommand) -> Result<ExitCode, Failure> {
     match command {
         PartitionCommand::List(args) => block_on(list::run(globals, &args)),
         PartitionCommand::TransferLeader(args) => block_on(transfer::run(globals, &args)),

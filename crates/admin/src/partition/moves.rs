@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::admin::PartitionMove;
-use tidelog_types::{TopicName, TopicPartition};
-use tokio::time::{Instant, sleep};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, Page, confirm, ids, plural};
+use tidelog_types::{TopicName, TopicPartition};
+use tokio::time::{Instant, sleep};
 
 use super::args::MoveArgs;
 use crate::topic::{PartitionView, describe};

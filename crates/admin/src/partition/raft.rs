@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use tidelog_client::admin::{Admin, RaftDescription, ReplicaDescription};
 use tidelog_client::{BrokerId, Client, Error};
-use tidelog_types::{LogIndex, TopicPartition};
-use tokio::time::timeout;
 use tidelog_terminal::connection::{broker_addresses, connect, replicas};
 use tidelog_terminal::{Column, Failure, Globals, Page, chain, or_dash};
+use tidelog_types::{LogIndex, TopicPartition};
+use tokio::time::timeout;
 
 use super::args::RaftArgs;
 
@@ -78,7 +78,7 @@ pub(super) async fn run(globals: &Globals, args: &RaftArgs) -> Result<ExitCode, 
 }
 
 /// Describes the Raft groups of all partitions, batching the requests to each broker.
-pub(crate) async fn describe_all(client: &Client) -> Result<Vec<RaftGroupView>, Failure> {
+pub async fn describe_all(client: &Client) -> Result<Vec<RaftGroupView>, Failure> {
     let admin = client.admin();
     let names = admin.list_topics().await?.into_iter().map(|topic| topic.name);
     let mut on: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();

@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde::Serialize;
 use tidelog_client::BrokerId;
 use tidelog_client::admin::{RecoveredGroup, UnsafeRecovery};
-use tidelog_types::Timestamp;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, Page, Zone, confirm, plural};
+use tidelog_types::Timestamp;
 
 use super::args::UnsafeRecoverArgs;
 

@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use tidelog_client::Client;
-use tidelog_types::BrokerId;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals, Page, ids, warn};
+use tidelog_types::BrokerId;
 
 use super::args::TransferArgs;
 

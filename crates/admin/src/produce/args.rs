@@ -5,9 +5,9 @@ use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
 use clap::Args;
-use tidelog_types::{PartitionId, TopicName};
 use tidelog_terminal::Codec;
 use tidelog_terminal::record::{Content, Input};
+use tidelog_types::{PartitionId, TopicName};
 
 use super::line_format::{Encoding, LineFormat};
 use super::schemas::SchemaArgs;
@@ -21,7 +21,7 @@ use super::schemas::SchemaArgs;
         `kcat -J` print them; only \"value\" is required, and null is a tombstone. -K and --json \
         skip blank lines."
 )]
-pub(crate) struct ProduceArgs {
+pub struct ProduceArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
     /// Key for every record; the key determines the partition

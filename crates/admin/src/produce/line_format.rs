@@ -1,8 +1,8 @@
 //! Converts one line of input to a record.
 
 use bytes::Bytes;
-use tidelog_types::PartitionId;
 use tidelog_terminal::record::Input;
+use tidelog_types::PartitionId;
 
 /// How the input bytes are decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,18 +13,19 @@ use std::process::ExitCode;
 use tidelog_terminal::connection::{connect_streaming, limits};
 use tidelog_terminal::{Failure, Globals, Interrupt};
 
-pub(crate) use args::{ProduceArgs, header};
+pub use args::ProduceArgs;
+pub(crate) use args::header;
 pub(crate) use line_format::{Encoding, LineFormat};
+use sender::RecordSender;
 pub(crate) use sender::{failure, to_record};
 pub(crate) use stdin::read as read_stdin;
-use sender::RecordSender;
 
 /// The minimum size of the producer's buffer for unacknowledged records. A topic with a larger
 /// `max.message.bytes` gets a larger buffer, so that any valid record fits.
 const BUFFER_BYTES_MIN: usize = 32 << 20;
 
 /// Produces the records on stdin and prints their partitions and offsets.
-pub(crate) async fn run(globals: &Globals, args: &ProduceArgs) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, args: &ProduceArgs) -> Result<ExitCode, Failure> {
     let line_format = args.line_format().map_err(Failure::usage)?;
     let output = globals.output();
     let client = connect_streaming(globals, "").await?;

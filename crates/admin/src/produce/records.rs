@@ -2,9 +2,9 @@
 
 use std::io::{self, BufReader, Read};
 
-use tidelog_text::TextReader;
 use tidelog_terminal::Failure;
 use tidelog_terminal::record::{Input, LINE_BYTES_MAX, Splitter, read_line};
+use tidelog_text::TextReader;
 
 use super::line_format::{Encoding, LineFormat};
 

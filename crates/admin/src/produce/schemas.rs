@@ -5,9 +5,9 @@ use clap::Args;
 use tidelog_client::Client;
 use tidelog_client::schemas::SchemaId;
 use tidelog_schema::{Dependency, Encoder};
-use tidelog_types::TopicName;
 use tidelog_terminal::Failure;
 use tidelog_terminal::record::Content;
+use tidelog_types::TopicName;
 
 use crate::schema::split_version;
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_client::{Delivery, ProduceError, ProduceFailure, Producer, Record, RecordMetadata};
-use tidelog_types::{TopicName, TopicPartition};
-use tokio::sync::mpsc::Receiver;
 use tidelog_terminal::connection::unknown_partition;
 use tidelog_terminal::record::Input;
 use tidelog_terminal::{Exit, Failure, Interrupt, Output, chain, plural};
+use tidelog_types::{TopicName, TopicPartition};
+use tokio::sync::mpsc::Receiver;
 
 use super::records::Numbered;
 use super::schemas::Encoders;

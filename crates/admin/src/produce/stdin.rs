@@ -3,8 +3,8 @@
 use std::io::{self, Read};
 use std::thread;
 
-use tokio::sync::mpsc::{self, Receiver, Sender};
 use tidelog_terminal::Failure;
+use tokio::sync::mpsc::{self, Receiver, Sender};
 
 use super::line_format::{Encoding, LineFormat};
 use super::records::{Numbered, Records};

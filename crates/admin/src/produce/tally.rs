@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use tidelog_types::{Offset, PartitionId, TopicName};
 use tidelog_terminal::{Column, Page};
+use tidelog_types::{Offset, PartitionId, TopicName};
 
 /// Counts the acknowledged records of each partition.
 #[derive(Debug, Default)]

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use serde::Serialize;
-use tidelog_text::positions::To;
 use tidelog_client::Client;
 use tidelog_client::queue::Queue;
-use tidelog_types::PartitionId;
 use tidelog_terminal::connection::describe_current;
 use tidelog_terminal::{Failure, Globals, Page, confirm, plural};
+use tidelog_text::positions::To;
+use tidelog_types::PartitionId;
 
 use super::Target;
 use crate::group::seek::position;

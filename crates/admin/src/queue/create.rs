@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use tidelog_text::positions::To;
 use tidelog_client::Client;
 use tidelog_client::queue::NewQueue;
 use tidelog_terminal::{Failure, Globals, Page, parse_duration};
+use tidelog_text::positions::To;
 
 use super::show::Definition;
 use crate::group::seek::position;

@@ -17,7 +17,7 @@ use tidelog_terminal::{Failure, Globals, block_on};
 
 /// Manage queues, and send and receive their records.
 #[derive(Debug, Subcommand)]
-pub(crate) enum QueueCommand {
+pub enum QueueCommand {
     /// Create a queue, and its topic unless that exists
     Create(create::CreateArgs),
     /// List the queues and their counts
@@ -60,7 +60,7 @@ impl Target {
 }
 
 /// Runs a `queue` subcommand.
-pub(crate) fn run(globals: &Globals, command: QueueCommand) -> Result<ExitCode, Failure> {
+pub fn run(globals: &Globals, command: QueueCommand) -> Result<ExitCode, Failure> {
     block_on(async {
         let client = connect(globals).await?;
         match command {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use tidelog_client::Client;
 use tidelog_client::queue::{Action, Job, Outcome, Queue, Receipt};
-use tokio::time::Instant;
 use tidelog_terminal::{Failure, Globals, Interrupt, parse_duration, plural, warn};
+use tokio::time::Instant;
 
 use super::Target;
 use crate::consume::{RecordFormat, Sink, consumed};

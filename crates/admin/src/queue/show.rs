@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
-use tidelog_text::format_millis;
 use tidelog_client::Client;
 use tidelog_client::queue::{Queue, QueueProgress, QueueSummary};
-use tidelog_types::queue::DropReason;
 use tidelog_terminal::moment::now;
 use tidelog_terminal::{Column, Failure, Globals, Page, or_dash, plural, warn};
+use tidelog_text::format_millis;
+use tidelog_types::queue::DropReason;
 
 /// How many queues `list` describes at once.
 const DESCRIBES_IN_FLIGHT: usize = 16;
@@ -18,7 +18,7 @@ const DESCRIBES_IN_FLIGHT: usize = 16;
 /// A queue's name and settings.
 #[derive(Debug, Serialize)]
 pub(super) struct Definition {
-    queue: String,
+    pub queue: String,
     namespace: String,
     topic: String,
     group: String,

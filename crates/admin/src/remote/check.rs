@@ -6,9 +6,9 @@ use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tidelog_client::remote::{CheckOptions, Checked, Remote, RemotePartition, RemoteStatus};
-use tidelog_types::{Offset, Timestamp, TopicPartition};
 use tidelog_terminal::progress::bar;
 use tidelog_terminal::{Exit, Failure, Globals, Page, Zone, confirm, plural};
+use tidelog_types::{Offset, Timestamp, TopicPartition};
 
 use super::{Selection, at_leader, partitions, size};
 

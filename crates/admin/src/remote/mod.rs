@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use tidelog_client::remote::{RemotePartition, RemoteTopic};
-use tidelog_types::{TopicName, TopicPartition};
-use tokio::time::timeout;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals};
+use tidelog_types::{TopicName, TopicPartition};
+use tokio::time::timeout;
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The subcommands of `remote`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum RemoteCommand {
+pub enum RemoteCommand {
     /// Show what is uploaded, what waits, and which deleted topics can be restored
     Status(status::StatusArgs),
     /// Check that the cluster can be restored, and up to when; exits with 10 if not
@@ -40,7 +40,7 @@ pub(crate) struct Selection {
 }
 
 /// Runs a subcommand.
-pub(crate) async fn run(globals: &Globals, command: RemoteCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: RemoteCommand) -> Result<ExitCode, Failure> {
     let remote = &connect(globals).await?.remote();
     match command {
         RemoteCommand::Status(args) => status::run(globals, remote, &args).await,

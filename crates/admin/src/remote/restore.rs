@@ -5,10 +5,14 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use serde_json::{Value, json};
-use tidelog_client::remote::{ClusterBackup, ClusterRestore, MoveReport, Remote, RemoteTopic, TopicBackup, TopicRestore};
-use tidelog_types::{ErrorCode, TopicId, TopicName};
+use tidelog_client::remote::{
+    ClusterBackup, ClusterRestore, MoveReport, Remote, RemoteTopic, TopicBackup, TopicRestore,
+};
 use tidelog_terminal::connection::connect;
-use tidelog_terminal::{Column, Exit, Failure, Globals, Page, Waiting, Zone, confirm, or_dash, parse_duration, plural};
+use tidelog_terminal::{
+    Column, Exit, Failure, Globals, Page, Waiting, Zone, confirm, or_dash, parse_duration, plural,
+};
+use tidelog_types::{ErrorCode, TopicId, TopicName};
 
 use super::status::problems;
 use super::{partitions, size};

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::{Value, json};
 use tidelog_client::remote::{Remote, RemotePartition, RemoteStatus, RemoteTopic};
-use tidelog_types::Offset;
 use tidelog_terminal::{Column, Failure, Globals, Page, Zone, or_dash};
+use tidelog_types::Offset;
 
 use super::{Selection, partitions, size};
 use crate::move_report;

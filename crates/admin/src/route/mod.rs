@@ -18,7 +18,7 @@ const SHOWN_MAX: usize = 5;
 
 /// List the users of bindings and dead-letter targets, and adopt suspended ones.
 #[derive(Debug, Subcommand)]
-pub(crate) enum RouteCommand {
+pub enum RouteCommand {
     /// List the dead-letter targets, bindings and alternate exchanges, with their users
     #[command(visible_alias = "ls")]
     List(Filter),
@@ -68,7 +68,7 @@ const COLUMNS: &[Column] =
     &[Column::text("ROUTE"), Column::text("USER"), Column::text("STATE"), Column::text("PROBLEM")];
 
 /// Runs a `route` subcommand.
-pub(crate) async fn run(globals: &Globals, command: RouteCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: RouteCommand) -> Result<ExitCode, Failure> {
     match command {
         RouteCommand::List(filter) => {
             let routes = filter.select(&connect(globals).await?).await?;

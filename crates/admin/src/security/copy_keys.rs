@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use tokio::time::sleep;
 use tidelog_terminal::certificates::copy_own_files;
 use tidelog_terminal::{Failure, Globals, Interrupt, warn};
+use tokio::time::sleep;
 
 use super::{Written, quoted};
 

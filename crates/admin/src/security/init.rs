@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
-use tidelog_terminal::certificates::{BrokerSpec, DEFAULT_DAYS, DEFAULT_NAME, Directory, Namespace};
+use tidelog_terminal::certificates::{
+    BrokerSpec, DEFAULT_DAYS, DEFAULT_NAME, Directory, Namespace,
+};
 use tidelog_terminal::{Failure, shell_word};
 
 use super::{DAYS_MAX, Written, quoted, start_command};

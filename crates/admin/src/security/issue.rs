@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, value_parser};
-use tidelog_tls::{RELOAD_INTERVAL, format_time};
-use tidelog_terminal::certificates::{ADMIN, BrokerSpec, Directory, client_name, principal};
 use tidelog_terminal::Failure;
+use tidelog_terminal::certificates::{ADMIN, BrokerSpec, Directory, client_name, principal};
+use tidelog_tls::{RELOAD_INTERVAL, format_time};
 
 use super::{DAYS_MAX, Written, quoted, start_command};
 

@@ -20,7 +20,7 @@ const DAYS_MAX: i64 = 36_500;
 
 /// Create certificates and admin tokens, and show the cluster's security state.
 #[derive(Debug, Subcommand)]
-pub(crate) enum SecurityCommand {
+pub enum SecurityCommand {
     /// Create the certificates, admin token and broker configurations for a cluster that requires
     /// TLS and enforces ACLs
     Init(init::InitArgs),
@@ -37,7 +37,7 @@ pub(crate) enum SecurityCommand {
 }
 
 /// Runs a `security` subcommand.
-pub(crate) fn run(globals: &Globals, command: SecurityCommand) -> Result<ExitCode, Failure> {
+pub fn run(globals: &Globals, command: SecurityCommand) -> Result<ExitCode, Failure> {
     match command {
         SecurityCommand::Init(args) => init::run(&args)?.print(globals, "security.init"),
         SecurityCommand::Issue(args) => issue::run(&args)?.print(globals, "security.issue"),

@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tidelog_tls::RELOAD_INTERVAL;
-use tidelog_terminal::certificates::{Directory, Step};
 use tidelog_terminal::Failure;
+use tidelog_terminal::certificates::{Directory, Step};
+use tidelog_tls::RELOAD_INTERVAL;
 
 use super::{Written, quoted};
 

@@ -7,13 +7,15 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
-use tidelog_text::ListenerId;
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, ListenerTls};
-use tidelog_tls::format_time;
 use tidelog_terminal::certificates::is_loopback;
 use tidelog_terminal::connection::connect;
-use tidelog_terminal::{Column, Exit, Failure, Globals, Page, Target, or_dash, parse_duration, plural};
+use tidelog_terminal::{
+    Column, Exit, Failure, Globals, Page, Target, or_dash, parse_duration, plural,
+};
+use tidelog_text::ListenerId;
+use tidelog_tls::format_time;
 
 use super::authorization::{self, Authorization, NextMode, next_mode};
 

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::Args;
 use tidelog_client::{Client, Position, Until};
-use tidelog_types::{Offset, TopicName, TopicPartition};
 use tidelog_terminal::connection::offsets::last_records;
 use tidelog_terminal::connection::{connect_streaming, select_partitions};
 use tidelog_terminal::record::Consumed;
 use tidelog_terminal::{Failure, Globals, Interrupt};
+use tidelog_types::{Offset, TopicName, TopicPartition};
 
 use crate::consume::{BoundedReader, RecordFormat, Sink, consumed, print_records};
 
@@ -20,7 +20,7 @@ const NUMBER_MAX: u64 = 10_000;
 
 /// Arguments of `tidelog tail`.
 #[derive(Args, Debug)]
-pub(crate) struct TailArgs {
+pub struct TailArgs {
     /// Name of the topic
     topic: TopicName,
     /// Number of existing records to print first: the newest by timestamp across all partitions
@@ -38,7 +38,7 @@ pub(crate) struct TailArgs {
 }
 
 /// Prints the last records of a topic and follows it.
-pub(crate) async fn run(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, args: &TailArgs) -> Result<ExitCode, Failure> {
     let client = connect_streaming(globals, "").await?;
     let mut interrupt = Interrupt::listen_with_stdout()?;
     let partitions = select_partitions(&client, &args.topic, &[]).await?;

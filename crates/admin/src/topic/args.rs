@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use tidelog_terminal::parse_duration;
 use tidelog_text::positions::To;
 use tidelog_types::TopicName;
-use tidelog_terminal::parse_duration;
 
 use super::config_value::normalize;
 use super::selector::Selector;
@@ -14,7 +14,7 @@ use crate::remote::restore;
 
 /// Create, list, describe, configure and delete topics.
 #[derive(Debug, Subcommand)]
-pub(crate) enum TopicCommand {
+pub enum TopicCommand {
     /// Create topics
     Create(CreateArgs),
     /// List topics with their size and write mode

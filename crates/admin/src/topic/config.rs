@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::preview::ChangeSet;
-use tidelog_types::TopicName;
 use tidelog_terminal::connection::{Risks, connect, describe_latest};
 use tidelog_terminal::{Column, Failure, Globals, Outcomes, Page, confirm};
+use tidelog_types::TopicName;
 
 use super::args::ConfigArgs;
 use super::config_value::warn_if_ignored;

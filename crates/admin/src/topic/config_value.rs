@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use tidelog_metadata::ConfigSpec;
-use tidelog_text::convert_units;
 use tidelog_terminal::{Color, warn};
+use tidelog_text::convert_units;
 
 /// Returns a value in the spelling that brokers report, so that equivalent values compare equal.
 /// A value that isn't understood is returned as it is, for the broker to reject.

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use serde::Serialize;
 use tidelog_client::admin::NewTopic;
 use tidelog_client::{Error, ErrorCode};
-use tidelog_types::TopicName;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, Outcomes, or_dash, warn};
+use tidelog_types::TopicName;
 
 use super::args::CreateArgs;
 use super::config_value::warn_if_ignored;

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use clap::ValueEnum;
 use tidelog_client::admin::TopicDescription;
 use tidelog_client::{Client, Position, Until};
-use tidelog_types::key::before_delimiter;
-use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
+use tidelog_terminal::Failure;
 use tidelog_terminal::connection::offsets::last_records;
 use tidelog_terminal::connection::select_partitions;
-use tidelog_terminal::Failure;
+use tidelog_types::key::before_delimiter;
+use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 
 use crate::consume::BoundedReader;
 

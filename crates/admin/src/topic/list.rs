@@ -10,9 +10,9 @@ use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::admin::{Admin, BrokerDescription};
 use tidelog_client::remote::RemoteTopic;
-use tokio::time::timeout;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, or_dash, warn};
+use tokio::time::timeout;
 
 use super::args::ListArgs;
 use super::load::describe_all;

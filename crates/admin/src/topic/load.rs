@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_client::admin::{Admin, BrokerDescription, ConfigEntry, ConfigSource, ListedOffset, OffsetAt, PartitionDescription, PerItem, TopicDescription};
+use tidelog_client::admin::{
+    Admin, BrokerDescription, ConfigEntry, ConfigSource, ListedOffset, OffsetAt,
+    PartitionDescription, PerItem, TopicDescription,
+};
 use tidelog_client::{BrokerId, Client};
+use tidelog_terminal::Failure;
 use tidelog_types::{Gaps, PartitionId, TopicName, TopicPartition};
 use tokio::time::timeout;
-use tidelog_terminal::Failure;
 
 use super::view::{ConfigView, PartitionView, TopicView};
 
@@ -52,7 +55,7 @@ pub(super) async fn describe_all(client: &Client) -> Result<Vec<TopicView>, Fail
 }
 
 /// Like [`describe`], but also fetches each partition's offsets from its leader.
-pub(crate) async fn describe_with_offsets(
+pub async fn describe_with_offsets(
     client: &Client,
     names: &[TopicName],
 ) -> Result<Described, Failure> {

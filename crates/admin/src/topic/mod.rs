@@ -23,16 +23,18 @@ use std::process::ExitCode;
 
 use tidelog_terminal::{Failure, Globals, block_on};
 
-pub(crate) use args::TopicCommand;
-pub(crate) use config_value::{normalize, warn_if_ignored};
-pub(crate) use load::{describe, describe_with_offsets};
-pub(crate) use planned_move::{MOVES, Move};
-pub(crate) use view::{PartitionView, TopicView};
 use crate::backup;
 use crate::remote::restore;
+pub use args::TopicCommand;
+pub(crate) use config_value::{normalize, warn_if_ignored};
+pub(crate) use load::describe;
+pub use load::describe_with_offsets;
+pub(crate) use planned_move::{MOVES, Move};
+pub(crate) use view::PartitionView;
+pub use view::TopicView;
 
 /// Runs a `topic` subcommand.
-pub(crate) fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {
+pub fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {
     match command {
         TopicCommand::Create(args) => block_on(create::run(globals, &args)),
         TopicCommand::List(args) => block_on(list::run(globals, &args)),

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::json;
 use tidelog_client::Client;
 use tidelog_client::preview::ChangeSet;
-use tidelog_types::TopicName;
 use tidelog_terminal::connection::{Risks, connect};
 use tidelog_terminal::{Failure, Globals, Outcomes, Page, Waiting, confirm};
+use tidelog_types::TopicName;
 
 use super::args::ModeArgs;
 use super::load::describe;

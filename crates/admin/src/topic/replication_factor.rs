@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tidelog_client::admin::{Admin, PartitionDescription, PlannedMove};
-use tokio::time::{sleep, timeout};
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals, Page, confirm, plural};
+use tokio::time::{sleep, timeout};
 
 use super::args::SetReplicationFactorArgs;
 use super::planned_move::{MOVES, Move};

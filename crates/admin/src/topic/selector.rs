@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use tidelog_client::Client;
-use tidelog_types::TopicName;
 use tidelog_terminal::{Failure, plural};
+use tidelog_types::TopicName;
 
 /// How many topics a prompt names.
 const NAMES_MAX: usize = 20;

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_text::positions::To;
 use tidelog_client::Client;
 use tidelog_client::admin::OffsetAt;
-use tidelog_types::{ErrorCode, Gaps, Offset, TopicPartition};
 use tidelog_terminal::connection::{connect, offsets, select_partitions};
 use tidelog_terminal::{Column, Failure, Globals, Outcomes, confirm, plural, warn};
+use tidelog_text::positions::To;
+use tidelog_types::{ErrorCode, Gaps, Offset, TopicPartition};
 
 use super::args::TrimArgs;
 

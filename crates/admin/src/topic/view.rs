@@ -1,14 +1,14 @@
 //! The JSON and table output for topics.
 
 use serde::Serialize;
-use tidelog_types::{Gaps, Offset, Timestamp};
 use tidelog_terminal::{Column, Page, Zone, ids, or_dash, plural};
+use tidelog_types::{Gaps, Offset, Timestamp};
 
 use super::config_value::has_no_effect;
 
 /// A topic with its partitions and configuration.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct TopicView {
+pub struct TopicView {
     pub(crate) name: String,
     pub(crate) id: String,
     pub(crate) created_ms: i64,

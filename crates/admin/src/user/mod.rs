@@ -10,11 +10,11 @@ use serde::Serialize;
 use tidelog_client::BrokerId;
 use tidelog_client::preview::ChangeSet;
 use tidelog_client::security::UserDescription;
-use tidelog_types::ErrorCode;
-use tidelog_types::user::validate_user_name;
 use tidelog_terminal::connection::{Risks, can_log_in, connect, warn_unconfirmed};
 use tidelog_terminal::principal::user_name;
 use tidelog_terminal::{Column, Failure, Globals, Page, confirm};
+use tidelog_types::ErrorCode;
+use tidelog_types::user::validate_user_name;
 
 use self::password::PasswordArgs;
 
@@ -23,7 +23,7 @@ pub(crate) const LIST_USERS: &str = "list the users: tidelog user list";
 
 /// Manage users and their passwords, and show who you are.
 #[derive(Debug, Subcommand)]
-pub(crate) enum UserCommand {
+pub enum UserCommand {
     /// Create a user, which has no permissions until `acl grant` gives it some
     #[command(after_help = "Examples:\n  tidelog user create alice\n  \
         tidelog user create alice --password-file alice.txt\n  \
@@ -83,7 +83,7 @@ const COLUMNS: &[Column] =
     &[Column::text("NAME"), Column::text("PASSWORD"), Column::number("TOKENS")];
 
 /// Runs a `user` subcommand.
-pub(crate) async fn run(globals: &Globals, command: UserCommand) -> Result<ExitCode, Failure> {
+pub async fn run(globals: &Globals, command: UserCommand) -> Result<ExitCode, Failure> {
     let result = match command {
         UserCommand::Create(args) => create(globals, &args).await,
         UserCommand::SetPassword(args) => set_password(globals, &args).await,

@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_types::Timestamp;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals, Page, Zone};
+use tidelog_types::Timestamp;
 
 /// The caller, as a broker sees it.
 #[derive(Debug, Serialize)]

@@ -1,8 +1,9 @@
 //! Splits a byte stream into frames, and writes frames (section 4.2.3).
 
 use bytes::{Buf, Bytes, BytesMut};
-use tidelog_amqp_wire::Method;
-use tidelog_amqp_wire::wire::{DecodeError, Reader, Wire, Writer};
+
+use crate::Method;
+use crate::wire::{DecodeError, Reader, Wire, Writer};
 
 /// The first bytes that a client sends. A server responds with them to any other protocol.
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
@@ -40,7 +41,7 @@ pub struct Frame {
 pub enum Payload {
     /// A method.
     Method(Method),
-    /// The size of a message's body, and its encoded [`Properties`](tidelog_amqp_wire::Properties).
+    /// The size of a message's body, and its encoded [`Properties`](crate::Properties).
     Header(u64, Bytes),
     /// A part of a message's body.
     Body(Bytes),

@@ -1,8 +1,9 @@
 //! All methods, with their ids and arguments. Reserved arguments are called `reserved`.
 
 use bytes::Bytes;
-use tidelog_amqp_wire::Table;
-use tidelog_amqp_wire::wire::{DecodeError, Reader, Wire, Writer};
+
+use crate::Table;
+use crate::wire::{DecodeError, Reader, Wire, Writer};
 
 macro_rules! methods {
     ($($class:literal, $id:literal, $name:ident { $($field:ident: $type:ty),* })*) => {

@@ -1,8 +1,9 @@
 //! The properties of a message (section 4.2.6.1).
 
 use bytes::{Bytes, BytesMut};
-use tidelog_amqp_wire::Table;
-use tidelog_amqp_wire::wire::{DecodeError, Reader, Wire, Writer};
+
+use crate::Table;
+use crate::wire::{DecodeError, Reader, Wire, Writer};
 
 macro_rules! properties {
     ($($name:ident: $type:ty = $bit:literal, $read:expr, $write:expr;)*) => {

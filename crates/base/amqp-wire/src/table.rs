@@ -1,7 +1,8 @@
 //! Field tables, which hold headers and the optional arguments of methods.
 
 use bytes::{Bytes, BytesMut};
-use tidelog_amqp_wire::wire::{DecodeError, Reader, Wire, Writer};
+
+use crate::wire::{DecodeError, Reader, Wire, Writer};
 
 /// How deeply tables and arrays may nest.
 pub const DEPTH_MAX: usize = 32;

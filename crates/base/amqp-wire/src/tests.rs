@@ -1,7 +1,10 @@
 //! Tests of the codecs. `tests/compat` checks them against real clients.
 
 use bytes::{Bytes, BytesMut};
-use tidelog_amqp_wire::{DEPTH_MAX, DecodeError, Frame, Method, Payload, Properties, Table, Value, write_content};
+
+use crate::{
+    DEPTH_MAX, DecodeError, Frame, Method, Payload, Properties, Table, Value, write_content,
+};
 
 fn nested(depth: usize) -> Table {
     (1..depth).fold(Table::default(), |inner, _| [("t", Value::Table(inner))].into_iter().collect())

@@ -1,7 +1,8 @@
 //! The encoding of a method's arguments (section 4.2.5).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tidelog_amqp_wire::ReplyCode;
+
+use crate::ReplyCode;
 
 /// Why bytes are not a valid frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

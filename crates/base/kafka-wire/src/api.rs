@@ -3,9 +3,9 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use tidelog_kafka_wire::decoder::{DecodeError, Decoder};
-use tidelog_kafka_wire::messages;
-use tidelog_kafka_wire::wire::Wire;
+use crate::decoder::{DecodeError, Decoder};
+use crate::messages;
+use crate::wire::Wire;
 
 /// The body of a request or response.
 pub trait Message: Wire {
@@ -59,8 +59,8 @@ macro_rules! apis {
             }
 
             #[cfg(test)]
-            pub(crate) fn exchanges() -> Vec<tidelog_kafka_wire::tests::Exchange> {
-                [$(tidelog_kafka_wire::tests::exchanges::<messages::$request>(),)*].into_iter().flatten().collect()
+            pub(crate) fn exchanges() -> Vec<crate::tests::Exchange> {
+                [$(crate::tests::exchanges::<messages::$request>(),)*].into_iter().flatten().collect()
             }
 
             const fn first_flexible_version(self) -> i16 {

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tidelog_kafka_wire::decoder::Prefix;
+
+use crate::decoder::Prefix;
 
 /// Byte strings of at least this size are added to the frame by reference, without a copy. Copying
 /// smaller ones is cheaper than giving each its own slice in a vectored write.

@@ -1,10 +1,11 @@
 //! Whole requests and responses: their headers, and the choice of a decoder by API and version.
 
 use bytes::Bytes;
-use tidelog_kafka_wire::decoder::{DecodeError, Decoder, ELEMENTS_MAX};
-use tidelog_kafka_wire::encoder::{Encoder, Frame};
-use tidelog_kafka_wire::wire::Wire;
-use tidelog_kafka_wire::{ApiKey, Call, Message, Request};
+
+use crate::decoder::{DecodeError, Decoder, ELEMENTS_MAX};
+use crate::encoder::{Encoder, Frame};
+use crate::wire::Wire;
+use crate::{ApiKey, Call, Message, Request};
 
 /// The header of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

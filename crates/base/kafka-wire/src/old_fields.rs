@@ -1,8 +1,8 @@
 //! The fields whose type differs in the oldest version of an API.
 
-use tidelog_kafka_wire::decoder::{DecodeError, Decoder};
-use tidelog_kafka_wire::encoder::Encoder;
-use tidelog_kafka_wire::wire::Wire;
+use crate::decoder::{DecodeError, Decoder};
+use crate::encoder::Encoder;
+use crate::wire::Wire;
 
 /// The `config_source` of a built-in default.
 const DEFAULT_CONFIG: i8 = 5;

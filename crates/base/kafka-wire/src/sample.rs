@@ -1,7 +1,8 @@
 //! Messages in which every field has a value other than its default, for the tests.
 
 use bytes::Bytes;
-use tidelog_kafka_wire::{Float, Records, Uuid};
+
+use crate::{Float, Records, Uuid};
 
 /// Generates a distinct value for each field, so that a test notices if two fields are swapped.
 pub(crate) trait Sample {

@@ -1,11 +1,17 @@
 //! Tests of the codecs, on every version of every API.
 
 use bytes::{Buf, Bytes};
-use tidelog_kafka_wire::messages::create_topics::TaggedResponse;
-use tidelog_kafka_wire::messages::metadata::MetadataRequestTopic;
-use tidelog_kafka_wire::messages::{CreateTopicsResponse, MetadataRequest, MetadataResponse, SaslHandshakeRequest};
-use tidelog_kafka_wire::sample::Sample;
-use tidelog_kafka_wire::{ApiKey, Call, DecodeError, ELEMENTS_MAX, Frame, Request, RequestError, decode_request, decode_response, encode_request, encode_response};
+
+use crate::messages::create_topics::TaggedResponse;
+use crate::messages::metadata::MetadataRequestTopic;
+use crate::messages::{
+    CreateTopicsResponse, MetadataRequest, MetadataResponse, SaslHandshakeRequest,
+};
+use crate::sample::Sample;
+use crate::{
+    ApiKey, Call, DecodeError, ELEMENTS_MAX, Frame, Request, RequestError, decode_request,
+    decode_response, encode_request, encode_response,
+};
 
 /// A sample request and response of one version of an API, without their size prefixes.
 pub(crate) struct Exchange {
@@ -102,8 +108,8 @@ fn unsupported_apis_and_versions_are_named() {
 fn the_client_id_of_an_unsupported_version_is_readable() {
     let frame = body(encode_request(7, 99, "telegraf", &SaslHandshakeRequest::default()));
     assert!(decode_request(frame.clone()).is_err());
-    assert_eq!(tidelog_kafka_wire::client_id(frame.clone()).as_deref(), Some("telegraf"));
-    assert_eq!(tidelog_kafka_wire::client_id(frame.slice(..12)), None);
+    assert_eq!(crate::client_id(frame.clone()).as_deref(), Some("telegraf"));
+    assert_eq!(crate::client_id(frame.slice(..12)), None);
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! The types that a field can have, and their encodings.
 
 use bytes::Bytes;
-use tidelog_kafka_wire::decoder::{DecodeError, Decoder, Prefix, STRING_BYTES_MAX};
-use tidelog_kafka_wire::encoder::Encoder;
+
+use crate::decoder::{DecodeError, Decoder, Prefix, STRING_BYTES_MAX};
+use crate::encoder::Encoder;
 
 /// A value with a Kafka encoding.
 pub trait Wire: Sized {

@@ -14,8 +14,8 @@
 
 use std::fmt::{self, Display};
 
-use tidelog_state::archive::{Origin, Row};
 use tidelog_state::ClusterId;
+use tidelog_state::archive::{Origin, Row};
 use tidelog_types::PartitionId;
 
 /// A folder of the bucket.

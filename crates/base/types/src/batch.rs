@@ -77,7 +77,9 @@ mod view;
 
 pub use builder::{Builder, NewRecord};
 pub use by_time::{newest_in_batch, record_at};
-pub use check::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, Limits, RECORDS_MAX, check, check_keys, verify_crc};
+pub use check::{
+    BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, Limits, RECORDS_MAX, check, check_keys, verify_crc,
+};
 pub use codec::Codec;
 pub use compact::{Keyed, each_key, retain};
 pub use error::BatchError;

@@ -10,8 +10,8 @@ use clap::Args;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use serde::Serialize;
-use tokio::time::timeout;
 use tidelog_terminal::{Exit, Failure, Globals, Page, plural};
+use tokio::time::timeout;
 
 use super::archive::Archive;
 use super::{cluster, data};

@@ -5,17 +5,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::Serialize;
-use tidelog_client::Client;
-use tidelog_client::admin::{BrokerDescription, Listener};
-use tidelog_tls::{ClientTls, KeyFiles};
-use tokio::net::lookup_host;
 use tidelog_admin::group::{GroupView, PartitionLag};
 use tidelog_admin::topic::{TopicView, describe_with_offsets};
 use tidelog_admin::{cluster, group, partition};
-use tidelog_terminal::connection::{Access, connect};
+use tidelog_client::Client;
+use tidelog_client::admin::{BrokerDescription, Listener};
 use tidelog_lab::local::http_get_with;
+use tidelog_terminal::connection::{Access, connect};
 use tidelog_terminal::output::{json, json_list};
 use tidelog_terminal::{Failure, Globals, Login, Target, TlsOptions};
+use tidelog_tls::{ClientTls, KeyFiles};
+use tokio::net::lookup_host;
 
 use super::bundle::Bundle;
 

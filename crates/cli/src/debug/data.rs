@@ -1,7 +1,7 @@
 //! Collects file names, sizes and headers from a data directory. Record data is never included.
 
-use std::{fs, io};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::Serialize;
 use tidelog_log::disk::OsDisk;
@@ -65,8 +65,7 @@ pub(super) fn gather(dir: &Path, bundle: &mut Bundle) -> Result<(), Failure> {
         .put("data/files.json".to_owned(), listed.and_then(|files| json("debug.files", &files)))?;
     let votes = dump::votes(&OsDisk, &dir.join("votes.log"));
     let votes = votes.map_err(|error| Failure::new(chain(&error)));
-    let votes =
-        votes.and_then(|votes| json_list("dump.votes", &crate::dump::votes(&votes)));
+    let votes = votes.and_then(|votes| json_list("dump.votes", &crate::dump::votes(&votes)));
     bundle.put("data/votes.json".to_owned(), votes)?;
     let identity = fs::read(dir.join(IDENTITY));
     let identity = identity.map_err(|error| unreadable(&dir.join(IDENTITY), &error));

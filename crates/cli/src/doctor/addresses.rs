@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use tidelog_text::{HostPort, Endpoint};
 use tidelog_broker::Config;
+use tidelog_text::{Endpoint, HostPort};
 
 use super::finding::Finding;
 use super::listeners::{self, Listener};

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use tidelog_broker::{Config, StartError, TlsListener};
-use tidelog_tls::{Certificate, format_time};
 use tidelog_terminal::chain;
+use tidelog_tls::{Certificate, format_time};
 
 use super::finding::Finding;
 

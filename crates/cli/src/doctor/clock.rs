@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
-use tidelog_types::Timestamp;
 use tidelog_terminal::Zone;
+use tidelog_types::Timestamp;
 
 use super::finding::Finding;
 

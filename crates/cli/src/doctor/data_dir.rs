@@ -1,12 +1,12 @@
 //! Checks that the data directory is writable, belongs to this broker, and is not locked by another.
 
-use std::{fs, io};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use tidelog_broker::{Identity, IdentityError};
 use tidelog_log::disk::{DataLock, LockError, OsDisk};
-use tidelog_types::BrokerId;
 use tidelog_terminal::chain;
+use tidelog_types::BrokerId;
 
 use super::finding::Finding;
 

@@ -3,8 +3,8 @@
 use std::io;
 use std::net::TcpListener;
 
-use tidelog_text::{HostPort, Endpoint, ListenerId};
 use tidelog_broker::Config;
+use tidelog_text::{Endpoint, HostPort, ListenerId};
 
 use super::finding::Finding;
 

@@ -22,8 +22,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use tidelog_broker::Config;
-use tidelog_types::BrokerId;
 use tidelog_terminal::{Exit, Failure, Globals, block_on, warn};
+use tidelog_types::BrokerId;
 
 use crate::server;
 use finding::{Finding, Level, page};

@@ -7,9 +7,9 @@ use serde::Serialize;
 use tidelog_log::Kind;
 use tidelog_log::disk::OsDisk;
 use tidelog_log::dump::{self, Damage, DumpedEntry};
+use tidelog_terminal::{Column, Failure, Globals, Page, Zone, plural};
 use tidelog_types::Timestamp;
 use tidelog_types::batch::Info;
-use tidelog_terminal::{Column, Failure, Globals, Page, Zone, plural};
 
 /// The output of `dump segment`: a summary of one segment file, with its entries and any
 /// corruption.

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use serde::Serialize;
 use tidelog_log::disk::OsDisk;
 use tidelog_log::{VoteRecord, dump};
-use tidelog_types::RaftGroupId;
 use tidelog_terminal::{Column, Failure, Globals, or_dash};
+use tidelog_types::RaftGroupId;
 
 /// A broker's persistent state for one Raft group.
 #[derive(Debug, Serialize)]

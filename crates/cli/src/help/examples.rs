@@ -3,7 +3,7 @@
 use clap::Command;
 
 /// The line before the examples.
-pub(crate) const HEADING: &str = "Examples:\n";
+pub const HEADING: &str = "Examples:\n";
 
 /// Each command's examples, as a purpose and a shell line.
 #[rustfmt::skip]

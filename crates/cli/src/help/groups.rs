@@ -5,7 +5,7 @@ use std::fmt::Write;
 use clap::Command;
 
 /// Each heading with its commands, in the order in which a new user needs them.
-pub(crate) const GROUPS: [(&str, &[&str]); 8] = [
+pub const GROUPS: [(&str, &[&str]); 8] = [
     ("Topics and records", &["topic", "produce", "consume", "tail", "group"]),
     ("Queues", &["queue", "exchange", "route"]),
     ("Events", &["key", "schema", "transaction", "why"]),

@@ -6,12 +6,12 @@ mod groups;
 use clap::{Command, CommandFactory};
 
 #[cfg(test)]
-pub(crate) use self::examples::HEADING as EXAMPLES_HEADING;
+pub use self::examples::HEADING as EXAMPLES_HEADING;
 #[cfg(test)]
-pub(crate) use self::groups::GROUPS;
+pub use self::groups::GROUPS;
 use crate::args::Cli;
 
 /// The command line as users see it.
-pub(crate) fn command() -> Command {
+pub fn command() -> Command {
     groups::add(examples::add(Cli::command(), ""))
 }

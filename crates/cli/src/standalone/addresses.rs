@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::Serialize;
-use tidelog_text::{HostPort, Endpoint};
-use tidelog_broker::config::TlsMode;
 use tidelog_broker::Config;
+use tidelog_broker::config::TlsMode;
 use tidelog_terminal::{Failure, Format, Globals, Output, Page};
+use tidelog_text::{Endpoint, HostPort};
 
 /// Each listener's advertised address, in the form that its clients take.
 #[derive(Debug, Serialize)]

@@ -6,10 +6,10 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use tidelog_text::{HostPort, read_text, Endpoint};
 use tidelog_broker::Config;
-use tidelog_terminal::certificates::is_loopback;
 use tidelog_terminal::Failure;
+use tidelog_terminal::certificates::is_loopback;
+use tidelog_text::{Endpoint, HostPort, read_text};
 
 use super::settings::LISTENERS;
 

@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 
 use futures_util::future::{BoxFuture, pending};
-use tidelog_text::{HostPort, Endpoint};
 use tidelog_broker::{BoxedIo, Listener, Network, TcpNetwork};
+use tidelog_text::{Endpoint, HostPort};
 use tokio::sync::watch;
 
 /// A TCP network whose listeners accept nothing before [`Gate::open`]. The operating system queues

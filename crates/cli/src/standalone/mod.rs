@@ -20,18 +20,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use tidelog_admin::apply::StartupFiles;
 use tidelog_broker::config::AuthorizationMode;
 use tidelog_broker::{Broker, LogFilter, StartError};
 use tidelog_client::Client;
-use tokio::time::{Instant, sleep};
-use tidelog_admin::apply::StartupFiles;
 use tidelog_terminal::{Failure, Globals, Interrupt, warn};
+use tokio::time::{Instant, sleep};
 
-pub(crate) use args::StandaloneArgs;
 use self::advertise::Advertised;
 use self::gate::Gate;
 use self::settings::Standalone;
 use crate::server;
+pub(crate) use args::StandaloneArgs;
 
 /// How long the broker may take to become ready, which includes opening the data of an earlier run.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);

@@ -6,12 +6,12 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use tempfile::TempDir;
 use tidelog_auth::token::ApiToken;
-use tidelog_broker::config::{AuthorizationMode, ConfigError, MemoryFit, variable_of};
-use tidelog_text::{HostPort, Endpoint};
 use tidelog_broker::Config;
+use tidelog_broker::config::{AuthorizationMode, ConfigError, MemoryFit, variable_of};
 use tidelog_client::{Client, Credentials};
 use tidelog_lab::local::free_ports;
 use tidelog_terminal::{Failure, Globals};
+use tidelog_text::{Endpoint, HostPort};
 
 use super::addresses::Addresses;
 use super::advertise::Advertised;

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use tidelog_metadata::{Machine, check_levels};
 use tidelog_proto::v1;
 use tidelog_raft::{Introduce, PeerIdentity};
-use tidelog_metadata::{Machine, check_levels};
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{BrokerId, FeatureLevels, NodeId, canary};
 use tokio::sync::watch;

@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_metadata::{Command, Outcome, decode_reply};
+use tidelog_proto::v1::CommandRequest;
 use tidelog_types::{BrokerId, ErrorCode, NodeId};
 use tokio::time::sleep;
 use tracing::{debug, info};
-use tidelog_proto::v1::CommandRequest;
 
 use super::contacts::{self, Response, Responses};
 use super::decision::{Decision, wiped_from};

@@ -1,7 +1,7 @@
 //! Compares this broker's feature levels with those of its cluster and of the other initial brokers.
 
-use tidelog_raft::PeerIdentity;
 use tidelog_metadata::check_levels;
+use tidelog_raft::PeerIdentity;
 use tidelog_types::FeatureLevel;
 
 use super::handshake::Handshake;

@@ -23,15 +23,15 @@ use futures_util::future::BoxFuture;
 use tidelog_log::disk::{DataLock, LockError};
 use tidelog_types::BrokerId;
 
-use crate::features::Features;
 use self::formation::{Bootstrapped, bootstrap};
 use self::handshake::Handshake;
 use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::environment::{Environment, create_dir_all};
-use crate::{identity, Core, Tls};
+use crate::features::Features;
 use crate::identity::{Identity, IdentityError};
 use crate::startup_error::{FormationError, StartError};
+use crate::{Core, Tls, identity};
 
 /// An open data directory. It stays locked until this is dropped.
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tidelog_metadata::{Address, Broker, BrokerSpec, Command, Machine, Software, check_levels};
 use tidelog_state::ClusterId;
+use tidelog_text::ListenerId;
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevels, Incarnation, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
-use tidelog_text::ListenerId;
 
 use super::contacts::Responses;
 use super::handshake::Handshake;

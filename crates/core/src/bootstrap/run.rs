@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_log::OpenError;
-use tidelog_raft::{BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig, ScrubConfig};
+use tidelog_raft::{
+    BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig, ScrubConfig,
+};
+use tidelog_text::Endpoint;
 use tidelog_types::{NodeId, RaftGroupId, with_sources};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{error, warn};
-use tidelog_text::Endpoint;
 
 use super::formation::{Bootstrapped, bootstrap, is_founder};
 use super::registry::{self, Advertised};
@@ -24,11 +26,11 @@ use crate::cluster::view::View;
 use crate::cluster::{Cluster, Phase, connectivity};
 use crate::config::{Config, HostPort};
 use crate::controller::{balancer, voters};
-use crate::{Core, security, audit_writer, groups, transactions};
 use crate::identity::Identity;
 use crate::operations::raise;
 use crate::replicas::{leaders, reassignment, reconcile, repair};
 use crate::startup_error::RunError;
+use crate::{Core, audit_writer, groups, security, transactions};
 
 /// The subdirectory of the data directory that holds the read-optimized copy of the metadata (see
 /// `cluster::view`).

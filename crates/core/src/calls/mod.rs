@@ -12,11 +12,11 @@ use futures_util::future::FutureExt;
 use tidelog_proto::v1;
 
 pub use self::declaration::{Response, run};
-use crate::{Session, groups, produce};
 use crate::fetch::{offsets, records};
 use crate::operations::connections;
 use crate::security::audit::requests::run_audited;
 use crate::transactions::{describe, orphans, producer};
+use crate::{Session, groups, produce};
 
 crate::calls! {
     impl Session with run;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use tidelog_proto::v1;
 use tidelog_raft::BoxedIo;
+use tidelog_text::ListenerId;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};
-use tidelog_text::ListenerId;
 
 use self::socket::{Socket, SocketState};
 use crate::auth::{Caller, Principal};
@@ -58,7 +58,7 @@ pub(crate) struct Connection {
 
 /// A member of a consumer group, or a worker of a queue.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Consumer<'a> {
+pub enum Consumer<'a> {
     Member { group: &'a str, id: &'a str },
     Worker { queue: &'a str, namespace: &'a str },
 }

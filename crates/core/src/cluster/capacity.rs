@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_proto::v1::{DescribeReplicasRequest, DescribeReplicasResponse, HostedReplica};
 use tidelog_metadata::plan::{Facts, Mark};
 use tidelog_metadata::{Broker, Machine, REPLICATION_FACTOR_DEFAULT_MAX};
+use tidelog_proto::v1::{DescribeReplicasRequest, DescribeReplicasResponse, HostedReplica};
 use tidelog_types::{BrokerId, DiskUsage, PartitionId, RaftGroupId};
 
 use super::Cluster;
@@ -90,7 +90,7 @@ impl Cluster {
 
     /// The brokers that should get no replica of a new partition: the dead ones, and those with full disks
     /// as far as the others suffice for the replication `factor`.
-    pub(crate) fn unsuitable_brokers(&self, factor: Option<u32>) -> Vec<BrokerId> {
+    pub fn unsuitable_brokers(&self, factor: Option<u32>) -> Vec<BrokerId> {
         let (machine, dead) = (self.machine(), self.dead_brokers());
         let (low, disks) = (self.node.low_on_space(), self.disks());
         let host = |broker: &'_ Broker| {

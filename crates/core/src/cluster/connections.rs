@@ -45,7 +45,7 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 /// A connection pool. Connections are established on first use, and again after they break.
 #[derive(Debug)]
-pub(crate) struct Peers {
+pub struct Peers {
     connector: Arc<dyn Connector>,
     /// The headers of every call.
     pub(super) headers: MetadataMap,
@@ -62,7 +62,7 @@ struct Links {
 }
 
 impl Peers {
-    pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
+    pub fn new(connector: Arc<dyn Connector>) -> Self {
         Self { connector, headers: MetadataMap::new(), links: Mutex::default() }
     }
 
@@ -75,7 +75,7 @@ impl Peers {
     }
 
     /// Adds credentials to every call, for the client listeners of another cluster.
-    pub(crate) fn log_in(&mut self, authorization: &str) {
+    pub fn log_in(&mut self, authorization: &str) {
         let mut value: AsciiMetadataValue =
             authorization.parse().expect("credentials are printable ASCII");
         value.set_sensitive(true);

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 /// The time at which each unreachable broker was first seen to be down.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DownBrokers(BTreeMap<BrokerId, Instant>);
+pub struct DownBrokers(BTreeMap<BrokerId, Instant>);
 
 impl DownBrokers {
     /// Records which brokers are currently down.
@@ -24,7 +24,7 @@ impl DownBrokers {
     }
 
     /// The brokers that have been down for at least `after`.
-    pub(crate) fn longer_than(&self, after: Duration) -> BTreeSet<BrokerId> {
+    pub fn longer_than(&self, after: Duration) -> BTreeSet<BrokerId> {
         let long = self.0.iter().filter(|(_, since)| since.elapsed() >= after);
         long.map(|(id, _)| *id).collect()
     }

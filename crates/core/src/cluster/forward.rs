@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+pub use tidelog_proto::rpc::Rpc;
 use tidelog_proto::unary::{AnyCodec, AnyMessage};
 use tidelog_proto::v1::{self, Error};
+use tidelog_text::Endpoint;
 use tidelog_types::{BrokerId, ErrorCode};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
-use tidelog_text::Endpoint;
-pub(crate) use tidelog_proto::rpc::Rpc;
 
 use super::Cluster;
 use super::connections::Peers;
@@ -39,7 +39,7 @@ fn is_long_poll(request: &dyn Any) -> bool {
 
 /// Why a forwarded request has no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ForwardError {
+pub enum ForwardError {
     /// The request never left this broker.
     #[error("{0}")]
     NotSent(String),
@@ -80,7 +80,7 @@ impl Cluster {
 impl Peers {
     /// Sends `request` to the internal listener at `address`. With TLS, it is sent only to
     /// `broker`, or to any broker of the cluster for `None`.
-    pub(crate) async fn call<R: Rpc>(
+    pub async fn call<R: Rpc>(
         &self,
         address: &str,
         broker: Option<BrokerId>,

@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, RwLock};
 
-use tidelog_raft::{Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role, Target, Throttle, TransferError};
 use tidelog_metadata::ContentRules;
+use tidelog_raft::{
+    Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role,
+    Target, Throttle, TransferError,
+};
 use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, PartitionId, RaftGroupId, Term, TopicId, TopicName};
@@ -17,15 +20,15 @@ use crate::{Limit, Pool};
 
 /// One replica.
 #[derive(Debug)]
-pub(crate) struct Replica {
-    pub(crate) group: RaftGroupId,
-    pub(crate) topic: TopicName,
+pub struct Replica {
+    pub group: RaftGroupId,
+    pub topic: TopicName,
     pub(crate) state: ReplicaState,
     /// This partition's memory budget for produced batches that are waiting for an ack.
     pub(crate) share: Pool,
     /// The produce rate limiter, if a limit is configured.
     pub(crate) throttle: Option<Throttle>,
-    pub(crate) traffic: Traffic,
+    pub traffic: Traffic,
     /// The disk read throttle that all `FetchRecords` calls on this replica share. Each call opens
     /// a new reader, so the throttle's state must be kept here between calls.
     pub(crate) read_pause: watch::Sender<ReadPause>,
@@ -34,15 +37,15 @@ pub(crate) struct Replica {
 
 /// A topic's requirements for produced batches.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BatchRules {
+pub struct BatchRules {
     /// The maximum batch size.
-    pub(crate) batch_bytes_max: usize,
+    pub batch_bytes_max: usize,
     /// The codec that the leader gives every batch, if the topic has a `compression.type`.
     pub(crate) codec: Option<tidelog_types::batch::Codec>,
     /// The log size from which the partition refuses records.
     pub(crate) log_bytes_max: Option<u64>,
     /// Whether every record must have a key, because the topic is compacted.
-    pub(crate) needs_keys: bool,
+    pub needs_keys: bool,
     /// Whether an ack waits for fsync. Transactions need that, or a power loss could tear them.
     pub(crate) is_durable: bool,
     /// Whether the leader replaces the producer's timestamps with its own time.
@@ -54,18 +57,18 @@ pub(crate) struct BatchRules {
     /// Whether only conditional appends may write.
     pub(crate) is_versioned: bool,
     /// What the topic requires of the contents of its records.
-    pub(crate) content: Option<ContentRules>,
+    pub content: Option<ContentRules>,
     /// Whether every record must be small enough for a queue to deliver.
     pub(crate) is_for_queues: bool,
     /// The keys that the partition accepts, if the topic has `key.hash`.
-    pub(crate) placement: Option<KeyPlacement>,
+    pub placement: Option<KeyPlacement>,
     /// The revision of the topic's write mode in the metadata, or 0 if none was ever set.
     pub(crate) mode_revision: u64,
 }
 
 /// Whether a replica participates in its Raft group.
 #[derive(Debug)]
-pub(crate) enum ReplicaState {
+pub enum ReplicaState {
     /// An active replica of a topic partition.
     Open(Partition),
     /// An active replica of a group coordinator.
@@ -92,7 +95,7 @@ impl Replica {
 
     /// The open partition. `None` if this is a group coordinator's replica, or if the replica is
     /// offline for repair (quarantined).
-    pub(crate) fn partition(&self) -> Option<&Partition> {
+    pub fn partition(&self) -> Option<&Partition> {
         match &self.state {
             ReplicaState::Open(partition) => Some(partition),
             ReplicaState::Coordinator(_) | ReplicaState::Quarantined(_) => None,
@@ -114,7 +117,7 @@ impl Replica {
     }
 
     /// The current leadership, as this replica knows it.
-    pub(crate) fn leadership(&self) -> Option<Leadership> {
+    pub fn leadership(&self) -> Option<Leadership> {
         self.leadership_changes().map(|leadership| *leadership.borrow())
     }
 
@@ -137,7 +140,7 @@ impl Replica {
     }
 
     /// The size of the replica's log in bytes.
-    pub(crate) fn log_bytes(&self) -> u64 {
+    pub fn log_bytes(&self) -> u64 {
         match &self.state {
             ReplicaState::Open(partition) => partition.log_bytes(),
             ReplicaState::Coordinator(coordinator) => coordinator.log_bytes(),
@@ -168,12 +171,12 @@ impl Replica {
     }
 
     /// Whether this replica is the leader, even if it is not ready to serve.
-    pub(crate) fn leads(&self) -> bool {
+    pub fn leads(&self) -> bool {
         self.leadership().is_some_and(|leadership| leadership.role == Role::Leader)
     }
 
     /// The topic's requirements for produced batches.
-    pub(crate) fn batch_rules(&self) -> BatchRules {
+    pub fn batch_rules(&self) -> BatchRules {
         *self.batch_rules.read_locked()
     }
 
@@ -184,7 +187,7 @@ impl Replica {
 
 /// All replicas of this broker.
 #[derive(Debug, Default)]
-pub(crate) struct Hosted {
+pub struct Hosted {
     replicas: RwLock<BTreeMap<RaftGroupId, Arc<Replica>>>,
     additions: watch::Sender<()>,
     added: Mutex<BTreeSet<RaftGroupId>>,
@@ -215,7 +218,7 @@ impl Hosted {
         }
     }
 
-    pub(crate) fn find(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
+    pub fn find(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
         self.replicas.read_locked().get(&group).cloned()
     }
 
@@ -237,7 +240,7 @@ impl Hosted {
         added.into_iter().filter_map(|group| self.find(group)).collect()
     }
 
-    pub(crate) fn of_topic(&self, topic: TopicId) -> Vec<Arc<Replica>> {
+    pub fn of_topic(&self, topic: TopicId) -> Vec<Arc<Replica>> {
         let groups = RaftGroupId::new(topic, PartitionId(0))
             ..=RaftGroupId::new(topic, PartitionId(u32::MAX));
         self.replicas.read_locked().range(groups).map(|(_, replica)| Arc::clone(replica)).collect()
@@ -247,12 +250,12 @@ impl Hosted {
         self.replicas.write_locked().remove(&group);
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Replica>> {
+    pub fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas.read_locked().values().cloned().collect()
     }
 }
 
 /// Whether a replica leads, has applied an entry of its own term, and still hears from a quorum.
-pub(crate) fn can_serve(leadership: &Leadership) -> bool {
+pub fn can_serve(leadership: &Leadership) -> bool {
     leadership.role == Role::Leader && leadership.ready
 }

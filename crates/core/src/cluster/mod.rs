@@ -14,17 +14,17 @@
 
 pub(crate) mod balancer_report;
 pub(crate) mod capacity;
-pub(crate) mod connections;
+pub mod connections;
 pub(crate) mod connectivity;
 pub(crate) mod down_brokers;
-pub(crate) mod forward;
-pub(crate) mod hosted;
+pub mod forward;
+pub mod hosted;
 pub(crate) mod log_names;
 pub(crate) mod opening;
 pub(crate) mod producer_ids;
 pub(crate) mod propose;
 pub(crate) mod replication;
-pub(crate) mod route;
+pub mod route;
 mod survey;
 pub(crate) mod view;
 
@@ -33,27 +33,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tidelog_metadata::{Address, Broker, Machine, Software};
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
-use tidelog_metadata::{Address, Broker, Machine, Software};
 use tidelog_state::partition::CompactionPolicy;
+use tidelog_text::{Endpoint, ListenerId};
 use tidelog_types::opaque::Opaque;
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, NodeId, Offset, PartitionId, RaftGroupId, TopicId, plural};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, NodeId, Offset, PartitionId, RaftGroupId, TopicId, plural,
+};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
-use tidelog_text::{Endpoint, ListenerId};
 
 use self::connections::Peers;
 use self::down_brokers::DownBrokers;
-use self::hosted::{can_serve, Hosted, Replica, ReplicaState};
+use self::hosted::{Hosted, Replica, ReplicaState, can_serve};
 use self::producer_ids::ProducerIds;
+pub use self::propose::rejected;
+pub(crate) use self::propose::unexpected;
 use self::view::View;
 use crate::identity::{FIRST_INCARNATION, Identity};
 use crate::{Core, LimitLog};
-pub(crate) use self::propose::{rejected, unexpected};
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
-pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the broker has found its cluster.
 #[derive(Clone, Debug)]
@@ -69,29 +72,29 @@ pub(crate) enum Phase {
 
 /// The cluster as this broker sees it.
 #[derive(Debug)]
-pub(crate) struct Cluster {
-    pub(crate) me: NodeId,
-    pub(crate) id: String,
+pub struct Cluster {
+    pub me: NodeId,
+    pub id: String,
     /// The addresses that this broker advertises. The metadata has older ones until it has registered.
     pub(crate) addresses: Vec<Address>,
-    pub(crate) node: Node,
-    pub(crate) limits: Arc<LimitLog>,
+    pub node: Node,
+    pub limits: Arc<LimitLog>,
     pub(crate) metadata: Opaque<Metadata>,
     pub(crate) view: Opaque<View>,
-    pub(crate) hosted: Opaque<Hosted>,
+    pub hosted: Opaque<Hosted>,
     pub(crate) peers: Opaque<Peers>,
-    pub(crate) producer_ids: Opaque<ProducerIds>,
+    pub producer_ids: Opaque<ProducerIds>,
     /// Notified when a replica that was taken offline for repair (quarantined) should be reopened.
     pub(crate) reopen: Notify,
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
-    pub(crate) down_brokers: Opaque<watch::Sender<Option<DownBrokers>>>,
+    pub down_brokers: Opaque<watch::Sender<Option<DownBrokers>>>,
     /// The result of the balancer's last review. `None` unless this broker is the controller.
     pub(crate) balancer: Opaque<watch::Sender<Option<Arc<balancer_report::Report>>>>,
     /// For each copy that this broker has led: the offset below which its source has confirmed a policy.
-    pub(crate) cleanable:
+    pub cleanable:
         std::sync::Mutex<BTreeMap<RaftGroupId, (Offset, Option<CompactionPolicy>)>>,
     /// The replicas of deleted topics that a mirror still reads.
-    pub(crate) seeds: std::sync::Mutex<BTreeMap<RaftGroupId, Arc<hosted::Replica>>>,
+    pub seeds: std::sync::Mutex<BTreeMap<RaftGroupId, Arc<hosted::Replica>>>,
     /// When this broker noticed that each unreachable broker was down.
     down_since: watch::Sender<BTreeMap<BrokerId, Instant>>,
     machine: Opaque<watch::Receiver<Arc<Machine>>>,
@@ -146,7 +149,7 @@ impl Cluster {
     }
 
     /// The metadata as applied on this broker.
-    pub(crate) fn machine(&self) -> Arc<Machine> {
+    pub fn machine(&self) -> Arc<Machine> {
         Arc::clone(&self.machine.borrow())
     }
 
@@ -158,7 +161,7 @@ impl Cluster {
     }
 
     /// Subscribes to metadata changes.
-    pub(crate) fn machine_changes(&self) -> watch::Receiver<Arc<Machine>> {
+    pub fn machine_changes(&self) -> watch::Receiver<Arc<Machine>> {
         watch::Receiver::clone(&self.machine)
     }
 
@@ -192,7 +195,7 @@ impl Cluster {
     }
 
     /// Whether this broker has applied all metadata changes committed before it started.
-    pub(crate) fn has_caught_up(&self) -> bool {
+    pub fn has_caught_up(&self) -> bool {
         self.has_caught_up.load(Ordering::Acquire)
     }
 
@@ -204,19 +207,19 @@ impl Cluster {
     }
 
     /// The leader of the metadata Raft group.
-    pub(crate) fn controller(&self) -> Option<NodeId> {
+    pub fn controller(&self) -> Option<NodeId> {
         self.metadata.leadership().borrow().leader
     }
 
     /// The reachable brokers, including this one.
-    pub(crate) fn live_brokers(&self) -> BTreeSet<BrokerId> {
+    pub fn live_brokers(&self) -> BTreeSet<BrokerId> {
         self.node.live().into_iter().map(|node| node.broker).collect()
     }
 
     /// The brokers that this broker considers dead. They should not get replicas of new partitions,
     /// or be chosen to start a new partition's first election. A broker that has not been probed
     /// yet does not count as dead.
-    pub(crate) fn dead_brokers(&self) -> Vec<BrokerId> {
+    pub fn dead_brokers(&self) -> Vec<BrokerId> {
         let liveness = self.node.liveness_changes();
         let liveness = liveness.borrow();
         let machine = self.machine();
@@ -253,7 +256,7 @@ impl Cluster {
     }
 
     /// Looks up a partition's Raft group in the local metadata.
-    pub(crate) fn find(
+    pub fn find(
         &self,
         topic: &str,
         partition: u32,
@@ -282,7 +285,7 @@ impl Cluster {
 
     /// Looks up a partition's Raft group, refreshing the metadata before it fails. Otherwise a
     /// topic that was just created through another broker would be reported as unknown.
-    pub(crate) async fn find_fresh(
+    pub async fn find_fresh(
         &self,
         topic: &str,
         partition: u32,
@@ -299,7 +302,7 @@ impl Cluster {
 
     /// A partition's leader and its term, from the local replica or the metadata, whichever has the
     /// higher term.
-    pub(crate) fn leader_of(&self, group: RaftGroupId) -> Option<(NodeId, tidelog_types::Term)> {
+    pub fn leader_of(&self, group: RaftGroupId) -> Option<(NodeId, tidelog_types::Term)> {
         let here = self.hosted.find(group).and_then(|replica| replica.leadership());
         let here = here.and_then(|known| known.leader.map(|leader| (leader, known.term)));
         let machine = self.machine.borrow();
@@ -374,7 +377,7 @@ impl Cluster {
     }
 
     /// Fails while a topic is being restored. Its log has placeholders then, which a reader would skip.
-    pub(crate) fn refuse_restoring(&self, topic: TopicId) -> Result<(), Error> {
+    pub fn refuse_restoring(&self, topic: TopicId) -> Result<(), Error> {
         self.machine
             .borrow()
             .refuse_restoring(topic)
@@ -382,7 +385,7 @@ impl Cluster {
     }
 }
 
-pub(crate) fn unknown_topic(topic: &str) -> Error {
+pub fn unknown_topic(topic: &str) -> Error {
     // Truncate the name: it comes from a client and can be megabytes long.
     let shown: String = topic.chars().take(tidelog_types::TOPIC_NAME_BYTES_MAX).collect();
     let message = format!("topic {shown:?} does not exist");

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use tidelog_proto::v1::Error;
 use tidelog_metadata::{Command, Outcome};
+use tidelog_proto::v1::Error;
 use tidelog_types::ProducerId;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ const ID_BITS: u32 = 53;
 /// The unused ids in this broker's block. They are discarded when the broker stops, which is
 /// harmless because ids are plentiful.
 #[derive(Debug, Default)]
-pub(crate) struct ProducerIds(Mutex<Range<i64>>);
+pub struct ProducerIds(Mutex<Range<i64>>);
 
 impl ProducerIds {
     /// Returns a unique producer id.
@@ -33,7 +33,7 @@ impl ProducerIds {
     /// After a restore from backup or an unsafe recovery, the controller can assign a block of ids
     /// that was already used. To make a repeated id unlikely, each block gets random high bits from
     /// `entropy`.
-    pub(crate) async fn take(
+    pub async fn take(
         &self,
         cluster: &Cluster,
         entropy: impl Fn() -> u64,

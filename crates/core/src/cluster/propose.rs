@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
+use tidelog_metadata::{Command, Outcome, decode_reply, encode_reply};
 use tidelog_proto::v1::{CommandRequest, CommandResponse, Error};
-use tidelog_raft::{Progress, CommandError, Metadata};
-use tidelog_metadata::{encode_reply, Command, Outcome, decode_reply};
+use tidelog_raft::{CommandError, Metadata, Progress};
 use tidelog_state::Rejection;
-use tidelog_types::{RaftGroupId, ErrorCode, LogIndex};
+use tidelog_types::{ErrorCode, LogIndex, RaftGroupId};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
@@ -30,7 +30,7 @@ const TO_CONTROLLER: Policy<'static> = Policy {
 
 impl Cluster {
     /// Proposes a command to the controller and waits until its effect is visible on this broker.
-    pub(crate) async fn propose(
+    pub async fn propose(
         &self,
         command: &Command,
         deadline: Instant,
@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     /// Converts the rejection of a metadata change, and reports it if a table is full.
-    pub(crate) fn rejected(&self, rejection: Rejection) -> Error {
+    pub fn rejected(&self, rejection: Rejection) -> Error {
         if rejection.is_at_limit() {
             self.limits.report(Limit::Metadata, Some(&rejection.message));
         }
@@ -56,7 +56,7 @@ impl Cluster {
     ///
     /// One request to the controller serves all callers that arrived before it was sent, so that
     /// lookups of nonexistent topics cannot flood the controller.
-    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
+    pub async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
         let called = Instant::now();
         let timed_out =
             |_| Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");
@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     /// [`Cluster::catch_up`] with the default timeout.
-    pub(crate) async fn refresh(&self) -> Result<(), Error> {
+    pub async fn refresh(&self) -> Result<(), Error> {
         self.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await
     }
 
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     /// Waits until the entry at `index` is applied. Returns `false` if the replica has stopped.
-    pub(crate) async fn applied(&self, index: LogIndex) -> bool {
+    pub async fn applied(&self, index: LogIndex) -> bool {
         // Wait on Raft's applied index, not on the index stored in the in-memory metadata. A no-op
         // entry does not update that metadata, so its index may not reach `index` until the next
         // real change.
@@ -156,7 +156,7 @@ impl Cluster {
 }
 
 /// Converts the metadata's rejection of a command to the error for the client.
-pub(crate) fn rejected(refusal: Rejection) -> Error {
+pub fn rejected(refusal: Rejection) -> Error {
     Error::new(refusal.code, refusal.message)
 }
 

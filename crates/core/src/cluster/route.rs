@@ -26,7 +26,7 @@ const GRACE: Duration = Duration::from_millis(200);
 
 /// Whether a call may be repeated after an attempt whose outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
+pub enum Repeat {
     /// Yes, because it changes nothing.
     Read,
     /// Yes, because a second attempt has no further effect.
@@ -37,20 +37,20 @@ pub(crate) enum Repeat {
 
 /// How one kind of call is retried.
 #[derive(Clone, Copy)]
-pub(crate) struct Policy<'a> {
-    pub(crate) repeat: Repeat,
+pub struct Policy<'a> {
+    pub repeat: Repeat,
     /// The timeout of one forwarded attempt, so that a frozen leader cannot use up the whole
     /// deadline. Without one, an attempt lasts until the deadline.
-    pub(crate) attempt_timeout: Option<Duration>,
+    pub attempt_timeout: Option<Duration>,
     /// Whether another attempt can succeed after this error.
-    pub(crate) is_transient: &'a (dyn Fn(&Error) -> bool + Sync),
+    pub is_transient: &'a (dyn Fn(&Error) -> bool + Sync),
     /// The protocol's error code for a leader that does not respond.
-    pub(crate) no_response: ErrorCode,
+    pub no_response: ErrorCode,
 }
 
 /// One call to the leader of a Raft group.
 #[derive(Clone, Copy)]
-pub(crate) struct LeaderCall<'a> {
+pub struct LeaderCall<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) group: RaftGroupId,
     policy: Policy<'a>,
@@ -61,16 +61,16 @@ pub(crate) struct LeaderCall<'a> {
 }
 
 /// One attempt of a [`LeaderCall`].
-pub(crate) struct Attempt<'a> {
+pub struct Attempt<'a> {
     /// The leader, if it is another broker. Otherwise the attempt is local, and must fail unless this
     /// broker leads.
-    pub(crate) remote: Option<Remote<'a>>,
+    pub remote: Option<Remote<'a>>,
     /// Whether an earlier attempt may have taken effect.
     pub(crate) maybe_written: bool,
 }
 
 /// The broker that an attempt goes to.
-pub(crate) struct Remote<'a> {
+pub struct Remote<'a> {
     call: LeaderCall<'a>,
     broker: BrokerId,
     ends: Instant,
@@ -85,7 +85,7 @@ pub(crate) enum Failure {
 
 impl<'a> LeaderCall<'a> {
     /// A call that is not retried after `deadline`.
-    pub(crate) const fn new(
+    pub const fn new(
         cluster: &'a Cluster,
         group: RaftGroupId,
         policy: Policy<'a>,
@@ -124,7 +124,7 @@ impl<'a> LeaderCall<'a> {
     }
 
     /// Makes attempts until one succeeds or fails for good. Otherwise returns the last error.
-    pub(crate) async fn run<T, F: Future<Output = Result<T, Error>>>(
+    pub async fn run<T, F: Future<Output = Result<T, Error>>>(
         self,
         attempt: impl Fn(Attempt<'a>) -> F,
     ) -> Result<T, Error> {
@@ -140,7 +140,7 @@ impl<'a> LeaderCall<'a> {
     }
 
     /// Like [`LeaderCall::run`], for a `request` that is forwarded as it is. `local` serves it here.
-    pub(crate) async fn send_or<R: Rpc, F: Future<Output = Result<R::Response, Error>>>(
+    pub async fn send_or<R: Rpc, F: Future<Output = Result<R::Response, Error>>>(
         self,
         request: &R,
         local: impl Fn() -> F,
@@ -248,12 +248,12 @@ impl Policy<'_> {
 
 impl Remote<'_> {
     /// Sends a request to the leader.
-    pub(crate) async fn send<R: Rpc>(&self, request: &R) -> Result<R::Response, Error> {
+    pub async fn send<R: Rpc>(&self, request: &R) -> Result<R::Response, Error> {
         self.send_until(request, self.ends).await
     }
 
     /// Sends the request that `build` makes from the attempt's timeout in milliseconds.
-    pub(crate) async fn send_with_timeout<R: Rpc>(
+    pub async fn send_with_timeout<R: Rpc>(
         &self,
         build: impl FnOnce(u32) -> R,
     ) -> Result<R::Response, Error> {
@@ -305,7 +305,7 @@ async fn retry<T, F: Future<Output = Result<T, Failure>>>(
 
 /// Whether a partition's leader, or its successor, may accept the call soon. An exhausted limit does
 /// not count, because the client must slow down. Neither does corruption, whose repair takes long.
-pub(crate) fn is_temporary(error: &Error) -> bool {
+pub fn is_temporary(error: &Error) -> bool {
     error.error_code().map_or(error.retriable, |code| {
         matches!(code.kind(), Kind::Retry | Kind::Redirect) && code != ErrorCode::ResourceExhausted
     })

@@ -12,14 +12,14 @@ use super::forward::{ForwardError, Rpc};
 
 /// The outcome of [`Cluster::ask_all`]. Each broker that was asked is in one of the two maps.
 #[derive(Debug)]
-pub(crate) struct Replies<T> {
-    pub(crate) responses: BTreeMap<BrokerId, T>,
+pub struct Replies<T> {
+    pub responses: BTreeMap<BrokerId, T>,
     pub(crate) silent: BTreeMap<BrokerId, ForwardError>,
 }
 
 impl<T> Replies<T> {
     /// One line for each broker that is missing from a status report.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    pub fn problems(&self) -> Vec<String> {
         self.silent
             .iter()
             .map(|(broker, err)| format!("broker {broker} did not report: {err}"))
@@ -29,7 +29,7 @@ impl<T> Replies<T> {
 
 impl Cluster {
     /// Sends `request` once to each of `brokers` except this one.
-    pub(crate) async fn ask_all<R: Rpc>(
+    pub async fn ask_all<R: Rpc>(
         &self,
         brokers: impl IntoIterator<Item = BrokerId>,
         request: &R,

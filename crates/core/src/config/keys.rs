@@ -2,8 +2,11 @@
 
 use tidelog_text::ListenerId;
 
-use super::{networks, AuthorizationMode, CertificatePrincipal, ClientAuth, Config, NetworkListener, Proxies, TlsMode, TokenHash};
 use super::values::{Value, within};
+use super::{
+    AuthorizationMode, CertificatePrincipal, ClientAuth, Config, NetworkListener, Proxies, TlsMode,
+    TokenHash, networks,
+};
 
 /// A config key, whose value is stored in a `T`.
 pub(super) struct Key<T = Config> {

@@ -24,11 +24,11 @@ mod variables;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tidelog_raft::BackgroundLimits;
-use tidelog_types::BrokerId;
-use tidelog_text::{Endpoint, ListenerId};
 pub use tidelog_auth::token::TokenHash;
+use tidelog_raft::BackgroundLimits;
 pub use tidelog_text::HostPort;
+use tidelog_text::{Endpoint, ListenerId};
+use tidelog_types::BrokerId;
 
 pub use front_ends::{AmqpListener, ConsoleListener, OptionalListener};
 pub use keys::variable_of;
@@ -38,12 +38,15 @@ pub use networks::NetworkListener;
 pub use proxies::{Proxies, ProxyConfig};
 pub use reference::reference;
 pub use remote::RemoteConfig;
-pub use sections::{GroupsConfig, JournalConfig, KafkaConfig, LimitsConfig, ListenerConfig, Listeners, LogConfig, MirrorConfig, RaftConfig, ReplicasConfig, StorageConfig, TransactionsConfig};
+pub use sections::{
+    GroupsConfig, JournalConfig, KafkaConfig, LimitsConfig, ListenerConfig, Listeners, LogConfig,
+    MirrorConfig, RaftConfig, ReplicasConfig, StorageConfig, TransactionsConfig,
+};
+pub(crate) use security::is_loopback;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
 pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};
 pub use values::{ByteSize, InitialBroker, LogFormat, LogLevel, Span};
 pub use variables::{UnknownVariable, is_broker_variable, unknown_variables};
-pub(crate) use security::is_loopback;
 
 /// A broker's configuration. `docs/config.md` describes each key in detail.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use tidelog_auth::token::TokenHash;
+use tidelog_text::{Endpoint, ListenerId};
 use tidelog_types::acl::{ANY_USER, validate_principal};
 use tidelog_types::user::ANONYMOUS_USER;
-use tidelog_text::{Endpoint, ListenerId};
 
 use super::values::{Value, toml_list, words};
 use super::{Config, HostPort, ListenerTls, TlsMode};

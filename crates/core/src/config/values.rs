@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use tidelog_text::{HostPort, expand_home, DURATION_UNITS, SIZE_UNITS, parse_duration, parse_size};
+use tidelog_text::{DURATION_UNITS, HostPort, SIZE_UNITS, expand_home, parse_duration, parse_size};
 use tidelog_types::BrokerId;
 
 /// A config value that can be parsed, formatted and checked against bounds.

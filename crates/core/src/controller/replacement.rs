@@ -10,13 +10,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_proto::v1::{CommandRequest, Error, RequestReplacementRequest, RequestReplacementResponse};
 use tidelog_metadata::{Broker, Command, Machine};
+use tidelog_proto::v1::{
+    CommandRequest, Error, RequestReplacementRequest, RequestReplacementResponse,
+};
+use tidelog_text::Endpoint;
 use tidelog_types::{BrokerId, ErrorCode, Incarnation, LogIndex, NodeId, RaftGroupId};
 use tokio::sync::{Mutex, broadcast};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
-use tidelog_text::Endpoint;
 
 use crate::cluster::Cluster;
 use crate::cluster::propose::execute;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_raft::{MemberError, MemberStep, Role, Target};
 use tidelog_metadata::{BalancerMode, Machine};
+use tidelog_raft::{MemberError, MemberStep, Role, Target};
 use tidelog_types::NodeId;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};

@@ -9,26 +9,29 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_metadata::{Command, Machine};
 use tidelog_proto::v1::Error;
 use tidelog_raft::{CommandError, Coordinator, Leadership};
 use tidelog_state::group::{self, KafkaCommand, Outcome};
-use tidelog_metadata::{Command, Machine};
-use tidelog_types::{BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::partitioner::partition_for_key;
+use tidelog_types::{
+    BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId,
+};
 use tokio::time::Instant;
 use tracing::info;
-use tidelog_types::partitioner::partition_for_key;
 
-pub(crate) use resolve::{check_pattern, compile as compile_pattern, resolve};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::{ReplicaState, can_serve};
 use crate::cluster::route::{Policy, Repeat};
 use crate::{Core, Limit, Session, limits};
+pub use resolve::compile as compile_pattern;
+pub(crate) use resolve::{check_pattern, resolve};
 
 /// A coordinator that this broker leads and is ready to serve.
 #[derive(Clone, Debug)]
-pub(crate) struct LocalCoordinator {
+pub struct LocalCoordinator {
     pub(crate) cluster: Arc<Cluster>,
-    pub(crate) coordinator: Coordinator,
+    pub coordinator: Coordinator,
     pub(crate) leadership: Leadership,
 }
 
@@ -66,7 +69,7 @@ impl LocalCoordinator {
 
 impl Cluster {
     /// The Raft group that coordinates a consumer group. `None` until the coordinators are created.
-    pub(crate) fn coordinator_of(&self, group: &GroupName) -> Option<RaftGroupId> {
+    pub fn coordinator_of(&self, group: &GroupName) -> Option<RaftGroupId> {
         self.coordinator_for(group.as_str())
     }
 
@@ -78,7 +81,7 @@ impl Cluster {
     }
 
     /// The coordinator, if this broker leads it.
-    pub(crate) fn led_coordinator(self: &Arc<Self>, id: RaftGroupId) -> Option<LocalCoordinator> {
+    pub fn led_coordinator(self: &Arc<Self>, id: RaftGroupId) -> Option<LocalCoordinator> {
         let replica = self.hosted.find(id)?;
         let leadership = replica.leadership()?;
         let ReplicaState::Coordinator(coordinator) = &replica.state else { return None };
@@ -101,12 +104,12 @@ pub(crate) fn coordinator_ids(machine: &Machine) -> impl Iterator<Item = RaftGro
 }
 
 /// The number of coordinators. It is 0 until the first call that needs one creates them.
-pub(crate) fn coordinators(machine: &Machine) -> usize {
+pub fn coordinators(machine: &Machine) -> usize {
     machine.topic(TopicId::CONSUMER_GROUPS).map_or(0, |topic| topic.partitions.len())
 }
 
 /// Creates the coordinators if they do not exist yet.
-pub(crate) async fn create_coordinators(
+pub async fn create_coordinators(
     core: &Core,
     cluster: &Cluster,
     deadline: Instant,
@@ -133,7 +136,7 @@ pub(crate) async fn create_coordinators(
 }
 
 /// The error from a broker that does not lead the group's coordinator.
-pub(crate) fn not_coordinator(cluster: &Cluster, group: &GroupName) -> Error {
+pub fn not_coordinator(cluster: &Cluster, group: &GroupName) -> Error {
     let me = cluster.me.broker;
     let message = format!("broker {me} does not lead the coordinator of group {group}");
     Error::new(ErrorCode::NotCoordinator, message)
@@ -152,7 +155,7 @@ pub(crate) fn live_leader(cluster: &Arc<Cluster>, coordinator: RaftGroupId) -> O
 
 /// How a call reaches a coordinator's leader. All such calls are idempotent, so an election causes a
 /// delay instead of an error. An attempt leaves the coordinator time to wait for markers.
-pub(crate) const TO_COORDINATOR: Policy<'static> = Policy {
+pub const TO_COORDINATOR: Policy<'static> = Policy {
     repeat: Repeat::Idempotent,
     attempt_timeout: Some(limits::MARKERS_WAIT_MAX.saturating_add(Duration::from_secs(1))),
     is_transient: &is_misrouted,

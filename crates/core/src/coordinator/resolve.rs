@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use regex_lite::{Regex, RegexBuilder};
+use tidelog_metadata::{Machine, Topic};
 use tidelog_proto::v1::Error;
 use tidelog_state::group::Topics;
-use tidelog_metadata::{Machine, Topic};
 use tidelog_types::{ErrorCode, TopicName};
 
 use crate::limits;
@@ -62,7 +62,7 @@ pub(crate) fn check_pattern(pattern: &str) -> Result<(), Error> {
 }
 
 /// Compiles a pattern that must match whole names.
-pub(crate) fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
+pub fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
     // Compile the bare pattern first: the invalid "a)|(b" would parse once wrapped in parentheses.
     RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build()?;
     RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES_MAX).build()

@@ -10,6 +10,6 @@
 
 pub(crate) mod lookup;
 pub(crate) mod offsets;
-pub(crate) mod reader;
-pub(crate) mod records;
+pub mod reader;
+pub mod records;
 pub(crate) mod sessions;

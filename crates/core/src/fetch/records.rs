@@ -42,7 +42,7 @@ pub(crate) type Fetched = (FetchRecordsResponse, (Reservation, Option<GaugeGuard
 
 /// Handles `FetchRecords`. If `topic_id` is not empty, it must match the topic's id, which detects
 /// a topic that was deleted and re-created under the same name.
-pub(crate) async fn fetch(
+pub async fn fetch(
     session: &Session,
     request: &FetchRecordsRequest,
     topic_id: &str,

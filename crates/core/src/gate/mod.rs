@@ -24,7 +24,7 @@ use tidelog_types::{ErrorCode, RaftGroupId, Term};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::turn::Turn;
+pub use self::turn::Turn;
 use self::unstable_ids::UnstableIds;
 use crate::cluster::Cluster;
 use crate::tasks::Mailboxes;
@@ -40,10 +40,10 @@ const REDO_PAUSE: Duration = Duration::from_millis(2);
 pub(crate) type Gates = Mailboxes<RaftGroupId, Box<dyn Job>>;
 
 /// One result for each request of a batch.
-pub(crate) type Decided<T> = Vec<Result<T, Error>>;
+pub type Decided<T> = Vec<Result<T, Error>>;
 
 /// A feature's request to a gate.
-pub(crate) trait Request: Debug + Send + Sync + Sized + 'static {
+pub trait Request: Debug + Send + Sync + Sized + 'static {
     type Response: Clone + Debug + Send;
 
     /// The waiting requests that share the next batch: the first, and any number that follow it.
@@ -59,7 +59,7 @@ pub(crate) trait Request: Debug + Send + Sync + Sized + 'static {
 }
 
 /// Runs a request on a partition that this broker leads.
-pub(crate) async fn submit<R: Request>(
+pub async fn submit<R: Request>(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,
     group: RaftGroupId,

@@ -16,11 +16,11 @@ use crate::partition::{self, Need, Writer, fresh_view, serving, wait_until_reada
 use crate::{Core, Error, limits};
 
 /// Exclusive use of a partition's gate, for one batch.
-pub(crate) struct Turn<'a> {
+pub struct Turn<'a> {
     gate: &'a mut Gate,
-    pub(crate) partition: Partition,
+    pub partition: Partition,
     /// The log that the decisions are made for.
-    pub(crate) progress: Progress,
+    pub progress: Progress,
     term: Term,
     /// Whether a quorum confirmed the leadership when the turn began.
     is_fresh: bool,
@@ -49,11 +49,11 @@ impl<'a> Turn<'a> {
         self.gate.confirmed = Some(self.term);
     }
 
-    pub(crate) const fn core(&self) -> &Arc<Core> {
+    pub const fn core(&self) -> &Arc<Core> {
         &self.gate.core
     }
 
-    pub(crate) const fn cluster(&self) -> &Arc<Cluster> {
+    pub const fn cluster(&self) -> &Arc<Cluster> {
         &self.gate.cluster
     }
 
@@ -62,7 +62,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Finds the ids that were appended at `since` or later. This never waits for a transaction.
-    pub(crate) async fn find_ids(
+    pub async fn find_ids(
         &mut self,
         ids: Vec<Bytes>,
         since: Timestamp,
@@ -73,7 +73,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Like [`Turn::find_ids`], and also runs `read` on an index that covers the whole log.
-    pub(crate) async fn find_ids_and<T: Send + 'static>(
+    pub async fn find_ids_and<T: Send + 'static>(
         &mut self,
         ids: Vec<Bytes>,
         since: Timestamp,
@@ -109,7 +109,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Appends the turn's batch, and returns its base offset.
-    pub(crate) async fn append(&self, batch: Bytes, writer: Writer) -> Result<Offset, Error> {
+    pub async fn append(&self, batch: Bytes, writer: Writer) -> Result<Offset, Error> {
         let Gate { core, cluster, group, .. } = &*self.gate;
         // Another leader may have written the same ids while the lookup was waiting.
         if serving(cluster, *group, Need::Leader)?.term != self.term {
@@ -123,7 +123,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Proves that the decisions were made for the current log, in a turn that appends nothing.
-    pub(crate) async fn confirm_unchanged(&self) -> Result<(), Error> {
+    pub async fn confirm_unchanged(&self) -> Result<(), Error> {
         if self.is_fresh {
             return Ok(());
         }

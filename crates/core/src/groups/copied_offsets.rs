@@ -3,9 +3,9 @@
 //! Consumers may move here before their producers do. So a copy never changes a group that has
 //! members, and never lowers or deletes an offset that a client has committed on the copy.
 
+use tidelog_metadata::{Machine, Section};
 use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse, Error};
 use tidelog_state::group::{Command, Committed, Group, KafkaCommand, OffsetChange, Outcome};
-use tidelog_metadata::{Machine, Section};
 use tidelog_types::{GroupName, Offset, TopicId};
 
 use super::command_error;
@@ -19,7 +19,7 @@ use crate::coordinator::LocalCoordinator;
 /// The leader epoch of a copied offset. Clients read it as "none", and no client can store it. The
 /// source's own epoch would make Java's consumer ignore this cluster's metadata. A restored offset has
 /// it too, because its time is also that of the copy.
-pub(crate) const COPIED: Option<i32> = Some(-1);
+pub const COPIED: Option<i32> = Some(-1);
 
 /// Committing this offset, which is -1 on the wire, deletes the stored one.
 const DELETED: Offset = Offset(u64::MAX);

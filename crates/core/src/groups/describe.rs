@@ -5,13 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{TryFutureExt, join_all};
-use tidelog_proto::v1::{DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse, Error, GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest, ListGroupsResponse};
-use tidelog_state::group::{ClassicGroup, ClassicMember, Command, Group, Member, State, consumer_protocol};
+use tidelog_proto::v1::{
+    DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse, Error,
+    GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest,
+    ListGroupsResponse,
+};
 use tidelog_state::PARTITIONS_MAX;
-use tidelog_types::{BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName};
+use tidelog_state::group::{
+    ClassicGroup, ClassicMember, Command, Group, Member, State, consumer_protocol,
+};
+use tidelog_text::Endpoint;
+use tidelog_types::{
+    BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName,
+};
 use tokio::time::Instant;
 use tracing::info;
-use tidelog_text::Endpoint;
 
 use super::coordinator::new_partitions;
 use super::offsets::all_offsets;

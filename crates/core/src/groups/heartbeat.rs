@@ -4,12 +4,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tidelog_proto::v1::{AssignedPartition, CommittedOffset, Error, HeartbeatRequest, HeartbeatResponse, LeaveGroupRequest, LeaveGroupResponse, Subscription as SubscriptionProto};
-use tidelog_raft::{CommandError, Leadership, Role};
-use tidelog_state::group::{Command, Committed, Group, Join, Member, Subscription, Topics};
 use tidelog_metadata::Machine;
+use tidelog_proto::v1::{
+    AssignedPartition, CommittedOffset, Error, HeartbeatRequest, HeartbeatResponse,
+    LeaveGroupRequest, LeaveGroupResponse, Subscription as SubscriptionProto,
+};
+use tidelog_raft::{CommandError, Leadership, Role};
 use tidelog_state::PARTITIONS_MAX;
-use tidelog_types::{ErrorCode, GROUP_ID_BYTES_MAX, GroupName, InstanceId, MemberId, PartitionId, TopicId, TopicName};
+use tidelog_state::group::{Command, Committed, Group, Join, Member, Subscription, Topics};
+use tidelog_types::{
+    ErrorCode, GROUP_ID_BYTES_MAX, GroupName, InstanceId, MemberId, PartitionId, TopicId, TopicName,
+};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::info;
 

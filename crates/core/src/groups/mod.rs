@@ -18,9 +18,9 @@ use tidelog_state::group::Command;
 use tidelog_types::{ErrorCode, GroupName, MemberId};
 
 pub(crate) use self::commit::commit_in_transaction;
-pub(crate) use self::copied_offsets::COPIED;
+pub use self::copied_offsets::COPIED;
 pub(crate) use self::describe::list;
-pub(crate) use self::route::to_coordinator;
+pub use self::route::to_coordinator;
 use crate::coordinator::{LocalCoordinator, not_coordinator};
 use crate::{Error, invalid};
 

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_proto::v1::{DeleteOffsetsRequest, DeleteOffsetsResponse, DeleteOffsetsResult, Error, FetchOffsetsRequest, FetchOffsetsResponse, GroupOffset, TopicPartition};
-use tidelog_state::group::{Command, Group};
 use tidelog_metadata::TopicState;
+use tidelog_proto::v1::{
+    DeleteOffsetsRequest, DeleteOffsetsResponse, DeleteOffsetsResult, Error, FetchOffsetsRequest,
+    FetchOffsetsResponse, GroupOffset, TopicPartition,
+};
+use tidelog_state::group::{Command, Group};
 use tidelog_types::{GroupName, PartitionId, TopicId};
 use tracing::info;
 

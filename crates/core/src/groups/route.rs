@@ -18,7 +18,7 @@ use crate::request::group_name;
 use crate::{Session, limits};
 
 /// A request that a consumer group's coordinator handles.
-pub(crate) trait Call: Rpc + 'static {
+pub trait Call: Rpc + 'static {
     /// The operation that the caller must be authorized to perform on the group.
     const OPERATION: Operation;
 
@@ -67,10 +67,7 @@ pub(crate) trait Call: Rpc + 'static {
 }
 
 /// Runs a call on the leader of its group's coordinator, retrying across leader changes.
-pub(crate) async fn to_coordinator<C: Call>(
-    session: &Session,
-    mut call: C,
-) -> Result<C::Response, Error> {
+pub async fn to_coordinator<C: Call>(session: &Session, mut call: C) -> Result<C::Response, Error> {
     let group = group_name(call.group_id())?;
     session.authorize(C::OPERATION, Resource::Group(group.as_str()))?;
     // Authorize the topics on this broker, because the coordinator trusts a forwarded call. As in

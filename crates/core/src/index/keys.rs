@@ -18,10 +18,10 @@ const KEY_BYTES_MAX: usize = PREFIX_BYTES_MAX + SHA256_OUTPUT_LEN;
 /// A key as the index stores it. A long key is replaced with its start and its hash. Together those
 /// are longer than any key that is stored as it is, so the two kinds never collide.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct IndexKey(pub(crate) Vec<u8>);
+pub struct IndexKey(pub Vec<u8>);
 
 impl IndexKey {
-    pub(crate) fn of(key: &[u8]) -> Self {
+    pub fn of(key: &[u8]) -> Self {
         Self(match key.len() <= KEY_BYTES_MAX {
             true => key.to_vec(),
             false => [&key[..=PREFIX_BYTES_MAX], digest(&SHA256, key).as_ref()].concat(),
@@ -31,13 +31,13 @@ impl IndexKey {
 
 /// What the index knows about a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeyRow {
-    pub(crate) offset: Offset,
-    pub(crate) version: u64,
-    pub(crate) time: Timestamp,
+pub struct KeyRow {
+    pub offset: Offset,
+    pub version: u64,
+    pub time: Timestamp,
     /// The memory that the record takes in a response.
-    pub(crate) bytes: u32,
-    pub(crate) is_tombstone: bool,
+    pub bytes: u32,
+    pub is_tombstone: bool,
 }
 
 impl KeyRow {
@@ -80,13 +80,13 @@ impl KeyRow {
 
 impl Rows<'_> {
     /// The latest record of a key.
-    pub(crate) fn latest(&self, key: &IndexKey) -> io::Result<Option<KeyRow>> {
+    pub fn latest(&self, key: &IndexKey) -> io::Result<Option<KeyRow>> {
         let value = self.map.find(&self.position.key(LATEST, &key.0))?;
         value.as_deref().map(KeyRow::decode).transpose()
     }
 
     /// The latest records of up to `count` keys that start with `prefix` and sort after `after`.
-    pub(crate) fn latest_with_prefix(
+    pub fn latest_with_prefix(
         &self,
         prefix: &[u8],
         after: Option<&IndexKey>,
@@ -107,7 +107,7 @@ impl Rows<'_> {
     }
 
     /// The first `count` records of a key within `offsets`.
-    pub(crate) fn oldest(
+    pub fn oldest(
         &self,
         key: &IndexKey,
         offsets: Range<Offset>,
@@ -119,7 +119,7 @@ impl Rows<'_> {
     }
 
     /// The last `count` records of a key within `offsets`, newest first.
-    pub(crate) fn newest(
+    pub fn newest(
         &self,
         key: &IndexKey,
         offsets: Range<Offset>,
@@ -132,7 +132,7 @@ impl Rows<'_> {
 
     /// The offset within `offsets` that divides a key's records below `version` from the others.
     /// Versions must grow with the offsets.
-    pub(crate) fn start_of_version(
+    pub fn start_of_version(
         &self,
         key: &IndexKey,
         offsets: Range<Offset>,

@@ -34,19 +34,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_raft::Partition;
 use tidelog_metadata::{Machine, TopicState};
+use tidelog_raft::Partition;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::keys::{IndexKey, KeyRow};
-pub(crate) use self::rows::Rows;
-pub(crate) use self::step::ids_in;
-pub(crate) use self::sweep::Removed;
+pub use self::keys::{IndexKey, KeyRow};
 use self::rows::Position;
+pub use self::rows::Rows;
+pub(crate) use self::step::ids_in;
 use self::store::Store;
+pub use self::sweep::Removed;
 use crate::cluster::Cluster;
 use crate::partition::LogReader;
 use crate::tasks::Mailboxes;
@@ -110,7 +110,7 @@ struct Lookup {
 
 /// Runs `read` on a partition's rows, once they cover the records below `end`. Those must be readable
 /// on this replica.
-pub(crate) async fn read<T: Send + 'static>(
+pub async fn read<T: Send + 'static>(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,
     group: RaftGroupId,
@@ -174,7 +174,7 @@ async fn reach(
 }
 
 /// Deletes the store, because a row does not match its record. Returns the error for the reader.
-pub(crate) async fn discard(core: &Core, offset: Offset) -> Error {
+pub async fn discard(core: &Core, offset: Offset) -> Error {
     let cause = format!("the row of offset {offset} does not match its record");
     let failed = store::with(core, |_| Err::<std::convert::Infallible, _>(io::Error::other(cause)));
     let Err(error) = failed.await;

@@ -96,7 +96,7 @@ impl Position {
 /// The rows of one partition. They cover the log up to the offset that the reader asked for, and
 /// perhaps further.
 #[derive(Debug)]
-pub(crate) struct Rows<'a> {
+pub struct Rows<'a> {
     pub(super) map: &'a dyn Map,
     pub(super) position: Position,
 }

@@ -20,14 +20,14 @@ const LAST: [u8; 1024] = [u8::MAX; 1024];
 
 /// Which records retention and compaction have removed from a log, or are about to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Removed {
+pub struct Removed {
     log_start: Offset,
     superseded_below: Offset,
     tombstones_below: Offset,
 }
 
 impl Removed {
-    pub(crate) const fn of(progress: &Progress) -> Self {
+    pub const fn of(progress: &Progress) -> Self {
         Self {
             log_start: progress.log_start,
             superseded_below: progress.compaction.to,

@@ -3,13 +3,16 @@
 
 use std::time::Duration;
 
+use tidelog_metadata::Machine;
 use tidelog_proto::v1::describe_partition_raft_result::Result as Described;
 use tidelog_proto::v1::transfer_leader_result::Result as Transferred;
-use tidelog_proto::v1::{DescribePartitionRaftRequest, PartitionRaft, TopicPartition, TransferLeaderItem, TransferLeaderRequest};
-use tidelog_metadata::Machine;
+use tidelog_proto::v1::{
+    DescribePartitionRaftRequest, PartitionRaft, TopicPartition, TransferLeaderItem,
+    TransferLeaderRequest,
+};
+use tidelog_text::Endpoint;
 use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Timestamp};
 use tokio::time::{Instant, timeout_at};
-use tidelog_text::Endpoint;
 
 use super::{Admin, Response};
 use crate::Error;

@@ -18,16 +18,18 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_metadata::{ConfigScope, Machine};
+pub use tidelog_metadata::{
+    ConfigSource, ConfigSpec, ConfigType, IfOmitted, REPLICATION_FACTOR_MAX, ScopedConfig,
+};
 use tidelog_types::ErrorCode;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-pub use tidelog_metadata::{ConfigSource, ConfigSpec, ConfigType, IfOmitted, REPLICATION_FACTOR_MAX, ScopedConfig};
 
 pub use self::leaders::QuorumInfo;
 pub use self::view::{AdminView, BrokerInfo, ConfigResources, PartitionInfo};
+use crate::topics::changes::find_topic;
 pub use crate::topics::changes::{ConfigChanges, Placement, TopicInfo};
 pub use crate::topics::rounds::{Target, in_rounds};
-use crate::topics::changes::find_topic;
 use crate::{Error, GaugeGuard, Session, limits};
 
 /// The shortest timeout of an admin request. Even the fastest metadata change needs a round trip to

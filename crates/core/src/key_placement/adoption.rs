@@ -1,8 +1,8 @@
 //! Checks the records of a topic that gets an index or an ordered queue, and gives it the `key.hash`
 //! that they follow.
 
-use tidelog_proto::v1::survey_keys_request::Counted;
 use tidelog_metadata::{Command, ConfigChange, ConfigScope, Machine, Topic};
+use tidelog_proto::v1::survey_keys_request::Counted;
 use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
 use tokio::time::Instant;
@@ -77,7 +77,7 @@ fn change_to_check<'m>(
 
 /// Prepares an existing topic for an ordered queue. On success, each stored key is in one partition,
 /// and the leaders refuse it in the others.
-pub(crate) async fn enforce_key_hash(session: &Session, topic: TopicId) -> Result<(), Error> {
+pub async fn enforce_key_hash(session: &Session, topic: TopicId) -> Result<(), Error> {
     let deadline = Instant::now() + limits::ADMIN_TIMEOUT_DEFAULT;
     let machine = session.core.cluster()?.machine();
     let Some(topic) = placed_by_producers(&machine, topic) else { return Ok(()) };

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, StreamExt};
+use tidelog_metadata::Topic;
 use tidelog_proto::v1::survey_keys_request::Counted;
 use tidelog_proto::v1::{SurveyKeysRequest, SurveyKeysResponse};
-use tidelog_metadata::Topic;
 use tidelog_types::partitioner::KeyHash;
 use tidelog_types::{ErrorCode, PartitionId, RaftGroupId};
 use tokio::time::Instant;

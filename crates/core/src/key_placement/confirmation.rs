@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tidelog_proto::v1::survey_keys_request::Counted;
 use tidelog_metadata::{Command, Machine, Topic};
+use tidelog_proto::v1::survey_keys_request::Counted;
 use tidelog_types::partitioner::KeyHash;
 use tidelog_types::{PartitionId, RaftGroupId};
 use tokio::time::{Instant, sleep};
@@ -25,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const RECHECK_DELAY: Duration = Duration::from_secs(3_600);
 
 /// Starts to check `topic`, unless it needs no check or this broker has checked it recently.
-pub(crate) fn confirm_in_background(core: &Arc<Core>, machine: &Machine, topic: &Topic) {
+pub fn confirm_in_background(core: &Arc<Core>, machine: &Machine, topic: &Topic) {
     let Some(hash) = machine.confirmable_hash(topic.id) else { return };
     let key = (hash.name(), RaftGroupId::new(topic.id, PartitionId(0)));
     let start = || ((), run(Arc::clone(core), topic.clone(), hash).boxed());

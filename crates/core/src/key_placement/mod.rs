@@ -31,11 +31,13 @@ mod tombstones;
 use tidelog_metadata::Topic;
 use tidelog_types::RaftGroupId;
 
-pub(crate) use self::adoption::{adopt_hash_for_index, enforce_key_hash};
-pub(crate) use self::confirmation::confirm_in_background;
+pub(crate) use self::adoption::adopt_hash_for_index;
+pub use self::adoption::enforce_key_hash;
+pub use self::confirmation::confirm_in_background;
 pub(crate) use self::review::review_stored_topics;
 pub(crate) use self::survey::survey_keys;
-pub(crate) use self::tombstones::{first_unstored, validate_tombstones};
+pub use self::tombstones::first_unstored;
+pub(crate) use self::tombstones::validate_tombstones;
 use crate::tasks::{Mailboxes, Tasks};
 
 /// A broker's tasks that check where keys are stored.
@@ -47,7 +49,7 @@ pub(crate) struct PlacementChecks {
 }
 
 /// Says how to get a topic in which each key has one partition.
-pub(crate) fn copy_advice(topic: &Topic) -> String {
+pub fn copy_advice(topic: &Topic) -> String {
     let own = topic.configs.key_hash();
     let copy = format!(
         "move the records with `tidelog topic copy {} NEW --partitions {} --partitioner {}`",

@@ -2,8 +2,8 @@
 //! misplaced keys.
 
 use futures_util::stream::{self, StreamExt};
-use tidelog_proto::v1::survey_keys_request::Counted;
 use tidelog_metadata::{Machine, Topic};
+use tidelog_proto::v1::survey_keys_request::Counted;
 use tidelog_types::TopicId;
 use tokio::time::Instant;
 

@@ -35,7 +35,7 @@ pub(crate) async fn validate_tombstones(
 
 /// The first of the misplaced `keys` that a partition, which this broker leads, does not store. A deleted
 /// key counts as stored, so that a producer can retry its tombstone.
-pub(crate) async fn first_unstored(
+pub async fn first_unstored(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,
     group: RaftGroupId,

@@ -32,7 +32,7 @@ impl Backoff {
     }
 
     /// Returns the delay before the next attempt.
-    pub(crate) fn next_delay(&mut self) -> Duration {
+    pub fn next_delay(&mut self) -> Duration {
         let doubled = (self.delay * 2).min(self.delay_max);
         std::mem::replace(&mut self.delay, doubled)
     }

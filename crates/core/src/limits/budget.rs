@@ -42,7 +42,7 @@ impl Budget {
     }
 
     /// Whether nothing is left.
-    pub(crate) fn is_exhausted(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.used() >= self.max
     }
 
@@ -107,12 +107,12 @@ impl Reservation {
         Self { budget: Arc::clone(&self.budget), bytes: 0, owner: self.owner.clone() }
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Adjusts the reservation to the bytes that were actually used, even beyond the budget.
-    pub(crate) fn resize(&mut self, bytes: usize) {
+    pub fn resize(&mut self, bytes: usize) {
         self.shrink_to(bytes);
         self.budget.used.fetch_add(bytes - self.bytes, Ordering::Relaxed);
         self.count(bytes - self.bytes);

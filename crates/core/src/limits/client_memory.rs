@@ -15,13 +15,13 @@ use super::memory::FETCH_COPIES;
 use crate::{Account, Budget, Endpoint, Error, Limit, LimitLog, Reservation};
 
 /// The tasks and the smallest buffers of a connection.
-pub(super) const CONNECTION_BYTES: usize = 32 << 10;
+pub const CONNECTION_BYTES: usize = 32 << 10;
 
 /// The same for AMQP and HTTP/1.1, whose read buffers don't shrink.
-pub(super) const BUFFERED_CONNECTION_BYTES: usize = 160 << 10;
+pub const BUFFERED_CONNECTION_BYTES: usize = 160 << 10;
 
 /// The task and the state of a call or stream, without its headers.
-pub(super) const CALL_BYTES: usize = 14 << 10;
+pub const CALL_BYTES: usize = 14 << 10;
 
 /// How far administration may exceed the limit. It is part of the broker's own memory.
 const RESERVE_BYTES: usize = 8 << 20;
@@ -191,7 +191,7 @@ impl ClientMemory {
 
     /// Like [`Self::is_low`], for a caller that then waits. Another client may have to make room, and a
     /// restrained one waits earlier.
-    pub(crate) fn must_wait(&self) -> bool {
+    pub fn must_wait(&self) -> bool {
         let is_low = self.is_low() || self.free() < self.headroom();
         if is_low {
             self.note_lack();

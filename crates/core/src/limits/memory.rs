@@ -1,22 +1,26 @@
 //! Derives a broker's maximum memory use and open files from its limits.
 
-use tidelog_text::Endpoint;
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
+use tidelog_text::Endpoint;
 
-use super::{DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX, SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX, VALIDATIONS_MIN};
+use super::{
+    DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX,
+    SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX,
+    VALIDATIONS_MIN,
+};
 use crate::config::{Config, TlsMode};
 
 /// The memory of an idle broker, in bytes.
-pub(super) const MEMORY_BASE: u64 = 64 << 20;
+pub const MEMORY_BASE: u64 = 64 << 20;
 
 /// How many copies of a produced batch are in memory until it is acked: the received one, and one
 /// for each of two followers.
-pub(super) const IN_FLIGHT_COPIES: u64 = 3;
+pub const IN_FLIGHT_COPIES: u64 = 3;
 
 /// How many copies of a fetch response are in memory: the data read from the log, and the data
 /// being sent.
-pub(super) const FETCH_COPIES: u64 = 2;
+pub const FETCH_COPIES: u64 = 2;
 
 /// How many copies of a decompressed batch can be in memory: two, because its buffer is copied when
 /// it grows.
@@ -31,7 +35,7 @@ pub fn validations_max(config: &Config) -> usize {
 
 /// The maximum memory for decompressed batches, in bytes. The broker decompresses them to serve
 /// `FetchRecords` and to validate produced records.
-pub(super) fn decompressed_bytes(config: &Config) -> u64 {
+pub fn decompressed_bytes(config: &Config) -> u64 {
     (INFLATE_COPIES * decompression_budget(config)) as u64
 }
 
@@ -45,7 +49,7 @@ pub(crate) fn decompression_budget(config: &Config) -> usize {
 const SIZED_CONNECTIONS_MAX: u32 = 1_024;
 
 /// The default of `limits.client_bytes` without TLS.
-pub(super) fn default_client_bytes(config: &Config) -> u64 {
+pub fn default_client_bytes(config: &Config) -> u64 {
     let share = |count: u32, count_max: u32, bytes: u64| u64::from(count.min(count_max)) * bytes;
     (128 << 20)
         + share(config.limits.connections, SIZED_CONNECTIONS_MAX, 2 << 20)
@@ -63,7 +67,7 @@ pub(crate) fn client_bytes(settings: &Config) -> u64 {
 
 /// The memory that compaction needs in addition to its table of record keys, in bytes: a
 /// decompressed batch, its retained records and a log entry.
-pub(super) const COMPACT_BYTES: u64 = 3 * COMPACT_DECOMPRESS_BYTES_MAX as u64;
+pub const COMPACT_BYTES: u64 = 3 * COMPACT_DECOMPRESS_BYTES_MAX as u64;
 
 /// What a subscription takes from `limits.client_bytes`: the small reads that it may still make when
 /// the subscriptions' own budget is exhausted.
@@ -123,7 +127,7 @@ pub const OPEN_FILES_PER_REPLICA: u64 = 2;
 
 /// The open files other than those of replicas and connections: the file of Raft votes, the
 /// metadata's key-value store, the runtime, log output and short-lived files.
-pub(super) const OPEN_FILES_BASE: u64 = 256;
+pub const OPEN_FILES_BASE: u64 = 256;
 
 /// The most file descriptors, including connections, that a broker with this configuration needs to
 /// host `replicas` replicas.

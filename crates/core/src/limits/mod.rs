@@ -7,10 +7,10 @@
 mod backoff;
 pub(crate) mod budget;
 mod capacity;
-pub(crate) mod client_memory;
-pub(crate) mod fair;
+pub mod client_memory;
+pub mod fair;
 mod log;
-mod memory;
+pub mod memory;
 
 use std::time::Duration;
 
@@ -19,7 +19,10 @@ pub use tidelog_types::batch::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 pub use backoff::Backoff;
 pub use capacity::Limit;
 pub use log::LimitLog;
-pub use memory::{MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max, open_files_max, total_memory_bytes_max, validations_max};
+pub use memory::{
+    MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
+    open_files_max, total_memory_bytes_max, validations_max,
+};
 pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes, decompression_budget};
 
 /// The largest gRPC request or response in bytes: one batch plus its envelope.

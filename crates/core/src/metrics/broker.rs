@@ -5,8 +5,8 @@ use tidelog_raft::{DiskSpace, Role};
 use super::catalogue as m;
 use super::page::Page;
 use crate::cluster::Cluster;
-use crate::{Core, limits};
 use crate::counters::ByCode;
+use crate::{Core, limits};
 
 /// Writes the metrics that exist even before the broker has found its cluster.
 pub(super) fn show(page: &mut Page, core: &Core) {

@@ -20,10 +20,10 @@ mod security;
 mod tls;
 mod transactions;
 
-use crate::Core;
 pub use self::catalogue::METRICS;
 pub use self::family::{Family, Kind};
 pub use self::page::Page;
+use crate::Core;
 
 /// The content type of a `/metrics` response: version 0.0.4 of Prometheus' text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

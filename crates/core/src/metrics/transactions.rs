@@ -7,8 +7,8 @@ use tidelog_raft::Role;
 use super::catalogue as m;
 use super::page::Page;
 use crate::cluster::Cluster;
-use crate::{Core, limits};
 use crate::transactions::describe::is_unfinished;
+use crate::{Core, limits};
 
 pub(super) fn show(page: &mut Page, core: &Core, cluster: &Arc<Cluster>) {
     let (mut ids, mut unfinished) = (0, 0);

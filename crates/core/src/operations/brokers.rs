@@ -1,9 +1,12 @@
 //! `DrainBroker`, `RemoveBroker` and `DescribeReplicas`: decommissions brokers and lists the
 //! replicas that a broker hosts.
 
-use tidelog_proto::v1::{DescribeReplicasRequest, DescribeReplicasResponse, DrainBrokerRequest, DrainBrokerResponse, Error, RemoveBrokerRequest, RemoveBrokerResponse};
 use tidelog_metadata::plan::{Obstacle, Shortfall, plan_evacuation};
 use tidelog_metadata::{Command, Outcome, Partition, PartitionMove};
+use tidelog_proto::v1::{
+    DescribeReplicasRequest, DescribeReplicasResponse, DrainBrokerRequest, DrainBrokerResponse,
+    Error, RemoveBrokerRequest, RemoveBrokerResponse,
+};
 use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, TopicId};
 use tokio::time::Instant;
 use tracing::info;

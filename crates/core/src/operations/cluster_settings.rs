@@ -1,10 +1,13 @@
 //! `DescribeClusterSettings` and `AlterClusterSettings`: the settings that change without a restart.
 
-use tidelog_proto::v1::{self, AlterClusterSettingsRequest, AlterClusterSettingsResponse, ConfigValue, DescribeClusterSettingsRequest, DescribeClusterSettingsResponse, Error};
 use tidelog_metadata::{BalancerMode, ClusterSetting, Command, Machine};
+use tidelog_proto::v1::{
+    self, AlterClusterSettingsRequest, AlterClusterSettingsResponse, ConfigValue,
+    DescribeClusterSettingsRequest, DescribeClusterSettingsResponse, Error,
+};
+use tidelog_text::{format_millis, parse_duration, parse_size};
 use tidelog_types::ErrorCode;
 use tracing::info;
-use tidelog_text::{format_millis, parse_duration, parse_size};
 
 use crate::Session;
 use crate::auth::{Operation, Resource};

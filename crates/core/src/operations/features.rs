@@ -1,7 +1,7 @@
 //! `FinalizeUpgrade`: raises the cluster's feature level.
 
-use tidelog_proto::v1::{Error, Feature, FinalizeUpgradeRequest, FinalizeUpgradeResponse};
 use tidelog_metadata::{BrokerSpec, Command, Machine, Outcome, Software};
+use tidelog_proto::v1::{Error, Feature, FinalizeUpgradeRequest, FinalizeUpgradeResponse};
 use tidelog_types::{BrokerId, ErrorCode, FEATURES, FeatureLevel};
 use tokio::time::Instant;
 use tracing::info;

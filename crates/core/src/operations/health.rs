@@ -77,7 +77,7 @@ impl Session {
                 let mut problems = self.find_problems(&cluster).await;
                 if self.may_forward() {
                     let routes = self.core.features.route_warnings(&self.core, &cluster);
-problems.queue_warnings.extend(routes.await);
+                    problems.queue_warnings.extend(routes.await);
                 }
                 let health = with_tls_problems(health_of(&cluster, problems).await, &self.core.tls);
                 let health = with_replacements(&self.core, &cluster, health);

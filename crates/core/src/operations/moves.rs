@@ -1,13 +1,13 @@
 //! `MovePartitions`: reassigns the replicas of partitions to other brokers.
 
-use tidelog_proto::v1::{Error, MovePartitionsItem, MovePartitionsRequest, MovePartitionsResponse};
 use tidelog_metadata::plan::check_room;
 use tidelog_metadata::{Command, Outcome, PartitionMove};
+use tidelog_proto::v1::{Error, MovePartitionsItem, MovePartitionsRequest, MovePartitionsResponse};
 use tidelog_types::BrokerId;
 use tracing::info;
 
 use crate::auth::{Operation, Resource};
-use crate::cluster::{rejected, Cluster, unexpected};
+use crate::cluster::{Cluster, rejected, unexpected};
 use crate::request::{admin_deadline, at_most, task_failed};
 use crate::{Session, limits};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_metadata::{Broker, Machine};
-use tidelog_types::{RaftGroupId, TopicId};
 use tidelog_text::ListenerId;
+use tidelog_types::{RaftGroupId, TopicId};
 
 use crate::cluster::Cluster;
 use crate::controller::balancer::mode_warning;

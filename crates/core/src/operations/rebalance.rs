@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_proto::v1::{CancelRebalanceRequest, CancelRebalanceResponse, DescribeBalancerRequest, DescribeBalancerResponse, Error, PlannedLoad, PlannedMove, RebalancePartitionsRequest, RebalancePartitionsResponse};
 use tidelog_metadata::plan::{plan_rebalance, reverts};
 use tidelog_metadata::{Load, Machine, PartitionMove};
+use tidelog_proto::v1::{
+    CancelRebalanceRequest, CancelRebalanceResponse, DescribeBalancerRequest,
+    DescribeBalancerResponse, Error, PlannedLoad, PlannedMove, RebalancePartitionsRequest,
+    RebalancePartitionsResponse,
+};
 use tidelog_types::{BrokerId, ErrorCode, RaftGroupId};
 use tracing::info;
 

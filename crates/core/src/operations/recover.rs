@@ -10,11 +10,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
 use futures_util::future::join_all;
-use tidelog_proto::v1::{Error, RecoveredGroup, TopicPartition, UnsafeRecoverRequest, UnsafeRecoverResponse};
-use tidelog_raft::{LogStatus, RecoverError};
+use futures_util::{StreamExt, stream};
 use tidelog_metadata::{Command, Machine, MembersReport};
+use tidelog_proto::v1::{
+    Error, RecoveredGroup, TopicPartition, UnsafeRecoverRequest, UnsafeRecoverResponse,
+};
+use tidelog_raft::{LogStatus, RecoverError};
 use tidelog_types::{BrokerId, LogPosition, NodeId, RaftGroupId, Term};
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};

@@ -1,8 +1,11 @@
 //! `ReplaceBroker`, and the part of `ClusterHealth` that reports the brokers that have lost their
 //! disks. The controller decides on a replacement: see `controller::replacement`.
 
-use tidelog_proto::v1::{ApproveReplacementRequest, ApproveReplacementResponse, BrokerReplacement, ClusterHealthResponse, Error, HealthStatus, ReplaceBrokerRequest, ReplaceBrokerResponse};
 use tidelog_metadata::{Broker, Machine, Partition};
+use tidelog_proto::v1::{
+    ApproveReplacementRequest, ApproveReplacementResponse, BrokerReplacement,
+    ClusterHealthResponse, Error, HealthStatus, ReplaceBrokerRequest, ReplaceBrokerResponse,
+};
 use tidelog_types::{BrokerId, ErrorCode, NodeId, RaftGroupId};
 
 use crate::auth::{Operation, Resource};

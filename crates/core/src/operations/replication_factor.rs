@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use tidelog_proto::v1::{SetReplicationFactorRequest, SetReplicationFactorResponse};
 use tidelog_metadata::plan::plan_replication_factor;
+use tidelog_proto::v1::{SetReplicationFactorRequest, SetReplicationFactorResponse};
 use tidelog_types::ErrorCode;
 use tracing::info;
 

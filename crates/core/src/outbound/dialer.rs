@@ -12,7 +12,7 @@ use crate::config::is_loopback;
 
 /// A connector with its own TLS settings.
 #[derive(Debug)]
-pub(crate) struct Dialer {
+pub struct Dialer {
     plain: Arc<dyn Connector>,
     tls: Option<Arc<ClientTls>>,
     /// The time for connecting, including the TLS handshake.
@@ -22,7 +22,7 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    pub(crate) fn new(
+    pub fn new(
         plain: Arc<dyn Connector>,
         tls: Option<ClientTls>,
         timeout: Duration,
@@ -32,13 +32,13 @@ impl Dialer {
 
     /// Declares that the connections carry a password or a token. Without TLS, the dialer then connects only
     /// to loopback, and gives `remedy` for any other address.
-    pub(crate) fn carrying_secret(self, remedy: &'static str) -> Self {
+    pub fn carrying_secret(self, remedy: &'static str) -> Self {
         Self { remedy: Some(remedy), ..self }
     }
 
     /// Fails if a connection to `address` would expose a secret. Only `localhost` counts as a name for
     /// loopback, because the next lookup of another name may return another address.
-    pub(crate) fn permits(&self, address: &str) -> io::Result<()> {
+    pub fn permits(&self, address: &str) -> io::Result<()> {
         match self.remedy {
             Some(remedy)
                 if !self.has_tls() && !address.parse().is_ok_and(|parsed| is_loopback(&parsed)) =>

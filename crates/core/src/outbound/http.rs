@@ -17,11 +17,11 @@ use super::Dialer;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a request failed.
-pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// A client with one connection to one server. It reconnects after a failure.
 #[derive(Debug)]
-pub(crate) struct HttpClient {
+pub struct HttpClient {
     dialer: Dialer,
     authority: Authority,
     body_bytes_max: usize,
@@ -29,18 +29,18 @@ pub(crate) struct HttpClient {
 }
 
 impl HttpClient {
-    pub(crate) const fn new(dialer: Dialer, authority: Authority, body_bytes_max: usize) -> Self {
+    pub const fn new(dialer: Dialer, authority: Authority, body_bytes_max: usize) -> Self {
         Self { dialer, authority, body_bytes_max, sender: None }
     }
 
     /// The server's host and port.
-    pub(crate) fn address(&self) -> String {
+    pub fn address(&self) -> String {
         let default_port = if self.dialer.has_tls() { 443 } else { 80 };
         format!("{}:{}", self.authority.host(), self.authority.port_u16().unwrap_or(default_port))
     }
 
     /// Returns the status and the body of the response.
-    pub(crate) async fn get(
+    pub async fn get(
         &mut self,
         path: &str,
         headers: HeaderMap,
@@ -49,7 +49,7 @@ impl HttpClient {
     }
 
     /// Like [`HttpClient::get`], with any method and a body.
-    pub(crate) async fn request(
+    pub async fn request(
         &mut self,
         method: Method,
         path: &str,

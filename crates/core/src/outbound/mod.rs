@@ -3,5 +3,5 @@
 mod dialer;
 mod http;
 
-pub(crate) use self::dialer::Dialer;
-pub(crate) use self::http::{Failure, HttpClient};
+pub use self::dialer::Dialer;
+pub use self::http::{Failure, HttpClient};

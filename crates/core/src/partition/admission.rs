@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tidelog_proto::v1::Error;
 use tidelog_metadata::ContentRules;
+use tidelog_proto::v1::Error;
 use tidelog_state::partition::{FirstSequence, RESTORE_REVISION};
 use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Invalid, Rules};
 use tidelog_types::partitioner::KeyPlacement;
@@ -60,7 +60,7 @@ pub(crate) struct Reserved {
 
 /// The source of a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Writer {
+pub enum Writer {
     /// A producer. A broker may have built the batch for it, or forwarded it.
     Producer { is_broker: bool, is_transactional: bool },
     /// Conditional appends, which alone may write to a topic with versions. They may name the offset
@@ -284,7 +284,7 @@ fn check_size(core: &Core, replica: &Replica, bytes_max: Option<u64>) -> Result<
 const SIZE_LIMIT_REACHED: &str = "has reached partition.max.bytes";
 
 /// Whether a partition is at its size limit, which can last, as opposed to a full disk.
-pub(crate) fn is_at_size_limit(error: &Error) -> bool {
+pub fn is_at_size_limit(error: &Error) -> bool {
     error.error_code() == Ok(ErrorCode::StorageFull) && error.message.contains(SIZE_LIMIT_REACHED)
 }
 

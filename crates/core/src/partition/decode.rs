@@ -12,7 +12,7 @@ const INLINE_BYTES_MAX: usize = 512 << 10;
 
 /// Runs `work` on `batches`. If some are compressed, it waits for the broker's other such calls, so
 /// this suits background work.
-pub(crate) async fn decode<T: Send + 'static>(
+pub async fn decode<T: Send + 'static>(
     core: &Core,
     batches: Vec<SharedBatch>,
     work: impl FnOnce(Vec<SharedBatch>) -> T + Send + 'static,
@@ -28,7 +28,7 @@ pub(crate) async fn decode<T: Send + 'static>(
 
 /// Like [`decode`], but `work` also gets the most bytes that it may decompress a batch to. It runs
 /// again if it fails because of that limit.
-pub(crate) async fn decode_in_parallel<T: Send + 'static>(
+pub async fn decode_in_parallel<T: Send + 'static>(
     core: &Core,
     batches: Vec<SharedBatch>,
     work: impl Fn(Vec<SharedBatch>, usize) -> Result<T, BatchError> + Send + 'static,
@@ -55,7 +55,7 @@ pub(crate) fn record_bytes(record: &batch::Record) -> usize {
 
 /// Copies a record into its protobuf message. Sharing the batch's buffer would keep the whole
 /// decompressed batch in memory until the client has read the response.
-pub(crate) fn record_to_proto(record: batch::Record) -> FetchedRecord {
+pub fn record_to_proto(record: batch::Record) -> FetchedRecord {
     let own = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
     let header = |header: batch::Header| RecordHeader {
         name: header.name.as_str().to_owned(),

@@ -32,7 +32,7 @@ impl DecompressionBudget {
 
 /// Runs `work`, which gets the most bytes that it may decompress a batch to. If that was too few, as
 /// `is_too_large` tells from the result, it runs again with the full limit.
-pub(crate) async fn decompress<T: Send + 'static>(
+pub async fn decompress<T: Send + 'static>(
     core: &Core,
     work: impl Fn(usize) -> T + Send + 'static,
     is_too_large: impl FnOnce(&T) -> bool,
@@ -46,7 +46,7 @@ pub(crate) async fn decompress<T: Send + 'static>(
 }
 
 /// Runs `work`, which may decompress a batch to the full limit.
-pub(crate) async fn decompress_large<T: Send + 'static>(
+pub async fn decompress_large<T: Send + 'static>(
     core: &Core,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {

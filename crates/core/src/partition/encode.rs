@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::{Core, Error, limits};
 
 /// The producer id, epoch and base sequence of an idempotent write.
-pub(crate) type Sequence = (ProducerId, ProducerEpoch, i32);
+pub type Sequence = (ProducerId, ProducerEpoch, i32);
 
 /// Adds records to a new batch. Those without a timestamp get `now`.
 pub(crate) fn unsealed<'a>(
@@ -44,7 +44,7 @@ pub(crate) fn unsealed<'a>(
 }
 
 /// Encodes records as one uncompressed batch without a producer id.
-pub(crate) fn encode<'a>(
+pub fn encode<'a>(
     records: impl IntoIterator<Item = &'a Record>,
     now: Timestamp,
 ) -> Result<Bytes, Error> {
@@ -55,7 +55,7 @@ pub(crate) fn encode<'a>(
 ///
 /// A dead letter must fit wherever its record did. So a batch above the topic's limit is compressed,
 /// as its producer may have done, and the broker vouches for it, which allows for the added headers.
-pub(crate) async fn encode_for_queue(
+pub async fn encode_for_queue(
     core: &Core,
     cluster: &Cluster,
     topic: TopicId,

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
+use tidelog_metadata::Machine;
 use tidelog_proto::v1::Error;
 use tidelog_raft::{ProposeError, ReadError};
-use tidelog_metadata::Machine;
 use tidelog_types::batch::{BatchError, Info};
 use tidelog_types::{ErrorCode, PartitionId, RaftGroupId, TopicId};
 
 use crate::cluster::hosted::Replica;
 use crate::cluster::{Cluster, rejected};
-use crate::{limits, Core, Limit};
 use crate::request::topic_name;
+use crate::{Core, Limit, limits};
 
 /// The retry delay suggested to the producer when the leader is briefly unable to append.
 const LEADER_BUSY: Duration = Duration::from_millis(10);
 
-pub(crate) fn invalid_batch(err: BatchError) -> Error {
+pub fn invalid_batch(err: BatchError) -> Error {
     Error::new(err.error_code(), err.to_string())
 }
 
@@ -72,7 +72,7 @@ pub(super) fn append_error(
 }
 
 /// Converts a failed proposal into a protocol error.
-pub(crate) fn propose_error(
+pub fn propose_error(
     core: &Core,
     cluster: &Cluster,
     group: RaftGroupId,
@@ -128,7 +128,7 @@ pub(crate) fn propose_error(
 }
 
 /// Converts a failed read into a protocol error.
-pub(crate) fn read_error(err: &ReadError) -> Error {
+pub fn read_error(err: &ReadError) -> Error {
     let code = match err {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Corrupt(_) | ReadError::Lost(_) => ErrorCode::CorruptMessage,
@@ -141,7 +141,7 @@ pub(crate) fn read_error(err: &ReadError) -> Error {
 }
 
 /// The error for a client's write to a topic that is a mirror or read-only.
-pub(crate) fn read_only(machine: &Machine, topic: TopicId) -> Error {
+pub fn read_only(machine: &Machine, topic: TopicId) -> Error {
     machine.refuse_mirror(topic).err().map(rejected).unwrap_or_else(|| {
         let promoted_by = machine.mirrors().mode(topic).map_or("", |mode| &mode.promoted_by);
         let topic = topic_name(machine, RaftGroupId::new(topic, PartitionId(0)));

@@ -20,7 +20,7 @@ pub fn text_header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     std::str::from_utf8(header(record, name)?).ok()
 }
 
-pub(crate) fn number_header<T: FromStr>(record: &Record, name: &str) -> Option<T> {
+pub fn number_header<T: FromStr>(record: &Record, name: &str) -> Option<T> {
     text_header(record, name)?.parse().ok()
 }
 
@@ -30,6 +30,6 @@ pub fn set_header(record: &mut Record, name: &str, value: impl Into<Bytes>) {
     record.headers.push(RecordHeader { name: name.to_owned(), value: Some(value.into()) });
 }
 
-pub(crate) fn remove_header(record: &mut Record, name: &str) {
+pub fn remove_header(record: &mut Record, name: &str) {
     record.headers.retain(|header| header.name != name);
 }

@@ -1,9 +1,9 @@
 //! Finds the replica in a consumer's rack (KIP-392).
 
-use tidelog_raft::Partition;
 use tidelog_metadata::Machine;
-use tidelog_types::{BrokerId, NodeId, Offset, RaftGroupId};
+use tidelog_raft::Partition;
 use tidelog_text::ListenerId;
+use tidelog_types::{BrokerId, NodeId, Offset, RaftGroupId};
 
 use crate::cluster::Cluster;
 

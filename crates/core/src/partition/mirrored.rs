@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Fills `offsets` of a partition that this broker leads. `batches` are validated, ascend, and lie
 /// in that range. After an error, the log has a prefix of them.
-pub(crate) async fn append_mirrored(
+pub async fn append_mirrored(
     core: &Core,
     cluster: &Arc<Cluster>,
     group: RaftGroupId,

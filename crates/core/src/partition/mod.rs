@@ -31,7 +31,7 @@ mod decode;
 mod decompression;
 mod encode;
 mod errors;
-pub(crate) mod headers;
+pub mod headers;
 mod locality;
 mod mirrored;
 mod placement;
@@ -41,23 +41,24 @@ mod rejection;
 mod serving;
 mod write;
 
-pub(crate) use self::admission::{Reserved, Writer, is_at_size_limit};
+pub(crate) use self::admission::Reserved;
+pub use self::admission::{Writer, is_at_size_limit};
 pub use self::append::Ack;
 pub(crate) use self::append::{QueuedBatch, append, append_marker};
-pub(crate) use self::decode::{decode, decode_in_parallel, record_bytes, record_to_proto};
-pub(crate) use self::decompression::{DecompressionBudget, decompress, decompress_large};
-pub(crate) use self::encode::{Sequence, encode, encode_for_queue, unsealed};
-pub(crate) use self::errors::{invalid_batch, propose_error, read_error, read_only};
+pub(crate) use self::decode::record_bytes;
+pub use self::decode::{decode, decode_in_parallel, record_to_proto};
+pub(crate) use self::decompression::DecompressionBudget;
+pub use self::decompression::{decompress, decompress_large};
+pub(crate) use self::encode::unsealed;
+pub use self::encode::{Sequence, encode, encode_for_queue};
+pub use self::errors::{invalid_batch, propose_error, read_error, read_only};
 pub(crate) use self::locality::{read_replica, serves_as_follower};
-pub(crate) use self::mirrored::append_mirrored;
-pub(crate) use self::placement::{key_placement, partition_of};
-pub(crate) use self::position::{
-    append_time_at, complete_from, epoch_end, find_readable_time, find_time, resolve, visible_end,
-    wait_until_readable,
-};
-pub(crate) use self::read::{Batches, LogReader, batch_at, is_visible};
+pub use self::mirrored::append_mirrored;
+pub use self::placement::{key_placement, partition_of};
+pub use self::position::{append_time_at, complete_from, epoch_end, resolve, wait_until_readable};
+pub(crate) use self::position::{find_readable_time, find_time, visible_end};
+pub use self::read::{Batches, LogReader, batch_at, is_visible};
 pub use self::rejection::{AppendError, RecordError};
-pub(crate) use self::serving::{
-    Need, Serving, fresh_view, led_partition, serving, serving_follower,
-};
+pub(crate) use self::serving::serving_follower;
+pub use self::serving::{Need, Serving, fresh_view, led_partition, serving};
 pub(crate) use self::write::write;

@@ -6,7 +6,7 @@ use tidelog_types::key::before_delimiter;
 use tidelog_types::partitioner::KeyPlacement;
 
 /// The partition of `key`, by the topic's `key.hash` and `key.partition.delimiter`.
-pub(crate) fn partition_of(topic: &Topic, key: &[u8]) -> PartitionId {
+pub fn partition_of(topic: &Topic, key: &[u8]) -> PartitionId {
     let delimiter = topic.configs.key_config().map_or("", |keys| keys.delimiter);
     let hashed = before_delimiter(key, delimiter).unwrap_or(key);
     let hash = topic.configs.key_hash().unwrap_or_default();
@@ -15,7 +15,7 @@ pub(crate) fn partition_of(topic: &Topic, key: &[u8]) -> PartitionId {
 
 /// Tells which keys [`partition_of`] maps to `partition`. `None` if no key can be in the wrong
 /// partition, because there is only one, or the broker places all keys itself.
-pub(crate) fn key_placement(topic: &Topic, partition: PartitionId) -> Option<KeyPlacement> {
+pub fn key_placement(topic: &Topic, partition: PartitionId) -> Option<KeyPlacement> {
     let partitions = topic.partitions.len() as u32;
     let hash = topic.configs.key_hash().unwrap_or_default();
     let mut placement = KeyPlacement::new(hash, partition.0, partitions);

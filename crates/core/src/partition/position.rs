@@ -25,7 +25,7 @@ pub(crate) fn visible_end(
 }
 
 /// Resolves `spec` to an offset between the log start and the high watermark.
-pub(crate) async fn resolve(
+pub async fn resolve(
     partition: &Partition,
     view: Watermarks,
     spec: &Spec,
@@ -82,7 +82,7 @@ pub(crate) async fn find_readable_time(
 }
 
 /// When the record at `offset` was appended. `None` at the end of the log.
-pub(crate) async fn append_time_at(
+pub async fn append_time_at(
     partition: &Partition,
     offset: Offset,
 ) -> Result<Option<Timestamp>, Error> {
@@ -90,17 +90,17 @@ pub(crate) async fn append_time_at(
 }
 
 /// The offset after the last record of leader epoch `epoch`. `None` if the log never had records.
-pub(crate) async fn epoch_end(partition: &Partition, epoch: Term) -> Result<Option<Offset>, Error> {
+pub async fn epoch_end(partition: &Partition, epoch: Term) -> Result<Option<Offset>, Error> {
     partition.term_end(epoch).await.map_err(|err| read_error(&err))
 }
 
 /// The offset from which the log has lost no record to retention, and no tombstone to compaction.
-pub(crate) fn complete_from(progress: &Progress) -> Offset {
+pub fn complete_from(progress: &Progress) -> Offset {
     progress.log_start.max(progress.compaction.tombstones_to)
 }
 
 /// Waits until the committed records below `end` are on this replica's own disk.
-pub(crate) async fn wait_until_readable(partition: &Partition, end: Offset) -> Result<(), Error> {
+pub async fn wait_until_readable(partition: &Partition, end: Offset) -> Result<(), Error> {
     let mut changes = partition.watch_watermarks();
     let is_readable = async { changes.wait_for(|now| now.readable >= end).await.is_ok() };
     if partition.watermarks().readable >= end

@@ -18,7 +18,7 @@ use crate::{Core, Error};
 
 /// Reads the committed batches of a local replica.
 #[derive(Debug)]
-pub(crate) struct LogReader {
+pub struct LogReader {
     pub(crate) partition: Partition,
     /// The delay that this reader's disk reads have earned.
     pub(crate) pause: ReadPause,
@@ -29,16 +29,16 @@ pub(crate) struct LogReader {
 
 /// The result of one read.
 #[derive(Debug)]
-pub(crate) struct Batches {
+pub struct Batches {
     /// Whole batches, with markers and aborted batches. The first may start before the offset that
     /// was asked for.
-    pub(crate) batches: Vec<SharedBatch>,
+    pub batches: Vec<SharedBatch>,
     /// The aborted transactions among them. Empty unless the read is read-committed.
-    pub(crate) aborted: AbortedSet,
+    pub aborted: AbortedSet,
 }
 
 impl LogReader {
-    pub(crate) fn new(partition: Partition, isolation: Isolation) -> Self {
+    pub fn new(partition: Partition, isolation: Isolation) -> Self {
         Self { partition, pause: ReadPause::default(), isolation, stable: Offset::ZERO }
     }
 
@@ -51,12 +51,12 @@ impl LogReader {
     }
 
     /// Advances the last stable offset to that of `view`.
-    pub(crate) fn refresh(&mut self, view: &Watermarks) {
+    pub fn refresh(&mut self, view: &Watermarks) {
         self.stable = self.stable.max(self.partition.last_stable_offset(view));
     }
 
     /// The offset at which reads stop, given the `view` of the last refresh.
-    pub(crate) fn end(&self, view: &Watermarks) -> Offset {
+    pub fn end(&self, view: &Watermarks) -> Offset {
         if self.reads_committed() { view.readable.min(self.stable) } else { view.readable }
     }
 
@@ -66,7 +66,7 @@ impl LogReader {
     }
 
     /// Reads about `bytes_max` bytes from offset `from` on, and at least one batch if there is one.
-    pub(crate) async fn read(
+    pub async fn read(
         &mut self,
         core: &Core,
         from: Offset,
@@ -111,7 +111,7 @@ impl LogReader {
 }
 
 /// Reads the batch that holds `offset`, or the next one. `None` if the log does not reach it.
-pub(crate) async fn batch_at(
+pub async fn batch_at(
     core: &Core,
     partition: &Partition,
     offset: Offset,
@@ -125,7 +125,7 @@ pub(crate) async fn batch_at(
 }
 
 /// Whether a batch has records for its reader: it is not a marker, and not in `aborted`.
-pub(crate) fn is_visible(batch: &SharedBatch, aborted: &AbortedSet) -> bool {
+pub fn is_visible(batch: &SharedBatch, aborted: &AbortedSet) -> bool {
     match batch.kind() {
         BatchKind::Plain => true,
         BatchKind::Transactional => !aborted.contains(batch.producer_id(), batch.base_offset()),

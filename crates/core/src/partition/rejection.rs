@@ -35,7 +35,7 @@ pub struct RecordError {
 }
 
 impl AppendError {
-    pub(crate) fn new(error: Error, records: Vec<RecordError>) -> Self {
+    pub fn new(error: Error, records: Vec<RecordError>) -> Self {
         Self { error, records: records.into(), details: None }
     }
 

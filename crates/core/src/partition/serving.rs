@@ -13,7 +13,7 @@ use crate::{Core, Error, limits};
 
 /// What a request needs of the replica that serves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub enum Need {
     /// The leader.
     Leader,
     /// The leader, unless the client knows a newer leader epoch than this one.
@@ -26,20 +26,20 @@ pub(crate) enum Need {
 
 /// An open replica that meets a [`Need`].
 #[derive(Debug)]
-pub(crate) struct Serving {
-    pub(crate) replica: Arc<Replica>,
+pub struct Serving {
+    pub replica: Arc<Replica>,
     /// The replica's term when it was chosen.
-    pub(crate) term: Term,
+    pub term: Term,
 }
 
 impl Serving {
-    pub(crate) fn partition(&self) -> &Partition {
+    pub fn partition(&self) -> &Partition {
         self.replica.partition().expect("only an open partition serves")
     }
 }
 
 /// Returns the local replica if it meets `need`. Otherwise the error names the leader, if known.
-pub(crate) fn serving(cluster: &Cluster, group: RaftGroupId, need: Need) -> Result<Serving, Error> {
+pub fn serving(cluster: &Cluster, group: RaftGroupId, need: Need) -> Result<Serving, Error> {
     cluster.refuse_restoring(group.topic)?;
     serving_or_restoring(cluster, group, need)
 }
@@ -85,14 +85,14 @@ pub(crate) fn serving_follower(
 }
 
 /// Returns the partition if this broker leads it.
-pub(crate) fn led_partition(cluster: &Cluster, group: RaftGroupId) -> Result<Partition, Error> {
+pub fn led_partition(cluster: &Cluster, group: RaftGroupId) -> Result<Partition, Error> {
     Ok(serving(cluster, group, Need::Leader)?.partition().clone())
 }
 
 /// Returns watermarks that include everything committed before the call. A quorum confirms the
 /// leadership first, so that a deposed leader cannot hide acknowledged records or reject a valid
 /// offset.
-pub(crate) async fn fresh_view(
+pub async fn fresh_view(
     core: &Core,
     cluster: &Cluster,
     partition: &Partition,

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_metadata::Command;
 use tidelog_proto::v1::controller_service_server::ControllerService;
 use tidelog_proto::v1::{CommandRequest, CommandResponse, Error};
 use tidelog_raft::CommandError;
-use tidelog_metadata::Command;
 use tidelog_types::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};

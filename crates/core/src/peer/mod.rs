@@ -69,9 +69,9 @@ pub fn add_services(core: &Arc<Core>, routes: Routes) -> Routes {
     Routes::from(router)
         .add_service(KeyPeerServiceServer::new(keys::KeyPeer(Arc::clone(core))))
         .add_service(HealthPeerServiceServer::new(health::HealthPeer(Arc::clone(core))))
-        .add_service(ReplacementPeerServiceServer::new(replacement::ReplacementPeer(
-            Arc::clone(core),
-        )))
+        .add_service(ReplacementPeerServiceServer::new(replacement::ReplacementPeer(Arc::clone(
+            core,
+        ))))
         .add_service(controller)
         .add_service(propagation)
         .add_service(transactions)

@@ -9,9 +9,9 @@ use tidelog_types::transaction::TransactionNumber;
 use tidelog_types::{RaftGroupId, TransactionalId};
 use tokio::time::Instant;
 
-use crate::features::Validation;
 use super::InTransaction;
 use crate::cluster::Cluster;
+use crate::features::Validation;
 use crate::key_placement::validate_tombstones;
 use crate::partition::{AppendError, QueuedBatch, Reserved, Writer};
 use crate::transactions::coordinator::Enlistment;

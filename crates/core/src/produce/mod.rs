@@ -231,7 +231,7 @@ pub(crate) fn deadline(timeout_ms: u32) -> Result<std::time::Duration, Error> {
 
 /// Writes a batch that this broker has built, through whichever broker leads the partition. Returns
 /// the offset of its first record. The caller has a [`Permit`](crate::security::permit::Permit).
-pub(crate) async fn write(
+pub async fn write(
     session: &Session,
     call: LeaderCall<'_>,
     batch: &Bytes,

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use prost::Message;
-use tidelog_proto::v1::produce_records_result::Result as Written;
-use tidelog_proto::v1::{Error, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult, Record};
 use tidelog_metadata::Topic;
+use tidelog_proto::v1::produce_records_result::Result as Written;
+use tidelog_proto::v1::{
+    Error, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult, Record,
+};
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::Codec;
 use tidelog_types::user::QuotaKey;

@@ -8,13 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tidelog_proto::v1::{AwaitedBroker, ElectionWait, ReportAvailabilityRequest, ReportAvailabilityResponse};
+use tidelog_proto::v1::{
+    AwaitedBroker, ElectionWait, ReportAvailabilityRequest, ReportAvailabilityResponse,
+};
 use tidelog_types::{BrokerId, RaftGroupId};
 use tokio::task::yield_now;
 
-use crate::limits::FEATURE_WARNINGS_MAX;
-use crate::cluster::Cluster;
 use crate::Core;
+use crate::cluster::Cluster;
+use crate::limits::FEATURE_WARNINGS_MAX;
 
 /// How long another broker may take to report. It is short because health checks must also work
 /// when brokers hang.

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
-use tidelog_raft::{Leadership, RaftStatus, Role};
 use tidelog_metadata::{Command, LeaderReport};
+use tidelog_raft::{Leadership, RaftStatus, Role};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
+use crate::Core;
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
-use crate::Core;
 
 /// How long the broker at first waits to collect new leaderships into one report to the controller.
 /// Many Raft groups often elect leaders at once, and each report is a write on every

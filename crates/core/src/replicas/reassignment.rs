@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
-use tidelog_raft::{MemberError, MemberStep, Role, Target};
 use tidelog_metadata::{Command, Machine, MembersReport};
+use tidelog_raft::{MemberError, MemberStep, Role, Target};
 use tidelog_types::{Term, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};

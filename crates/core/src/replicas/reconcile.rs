@@ -18,12 +18,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
-use tidelog_raft::{Bootstrap, Configs, Error as RaftError, PartitionConfig};
 use tidelog_metadata::{Command, Machine, Partition, TopicState};
+use tidelog_raft::{Bootstrap, Configs, Error as RaftError, PartitionConfig};
 use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::Tables;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{LogIndex, NodeId, Offset, PartitionId, RaftGroupId, TopicId, TopicName, canary, with_sources};
+use tidelog_types::{
+    LogIndex, NodeId, Offset, PartitionId, RaftGroupId, TopicId, TopicName, canary, with_sources,
+};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 

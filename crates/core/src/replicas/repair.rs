@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_raft::{QuarantineRequest, RepairError, RepairStats};
 use tidelog_metadata::Command;
+use tidelog_raft::{QuarantineRequest, RepairError, RepairStats};
 use tidelog_types::{RaftGroupId, with_sources};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};

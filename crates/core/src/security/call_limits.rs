@@ -6,7 +6,7 @@ use crate::{Error, GaugeGuard, Limit, Reservation, Session, limits};
 
 /// A class of calls that share a concurrency limit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Class {
+pub enum Class {
     Admin,
     /// Calls that verify the checksums of a replica. Such a call can take days, so it does not
     /// count against the limit of admin calls.
@@ -30,7 +30,7 @@ pub(crate) type CallPermit = (GaugeGuard, Reservation);
 
 impl Session {
     /// Admits a subscription or a watch.
-    pub(crate) fn admit_subscription(&self) -> Result<CallPermit, Error> {
+    pub fn admit_subscription(&self) -> Result<CallPermit, Error> {
         Ok((
             self.admit(Class::Subscription)?,
             self.client_memory().hold(limits::SUBSCRIPTION_BYTES)?,
@@ -38,7 +38,7 @@ impl Session {
     }
 
     /// Admits a call that holds `records`, and their encoded copy, until they are written.
-    pub(crate) fn admit_records(&self, records: &[impl Message]) -> Result<CallPermit, Error> {
+    pub fn admit_records(&self, records: &[impl Message]) -> Result<CallPermit, Error> {
         let encoded: usize = records.iter().map(Message::encoded_len).sum();
         Ok((
             self.admit(Class::Records)?,
@@ -47,7 +47,7 @@ impl Session {
     }
 
     /// Counts a call as running, or rejects it if its class is at its limit.
-    pub(crate) fn admit(&self, class: Class) -> Result<GaugeGuard, Error> {
+    pub fn admit(&self, class: Class) -> Result<GaugeGuard, Error> {
         let limit = match class {
             Class::Admin => Limit::AdminCalls,
             Class::Scrub => Limit::Scrubs,

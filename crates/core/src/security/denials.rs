@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use tidelog_proto::v1::Denial;
 use tidelog_metadata::AclTable;
+use tidelog_proto::v1::Denial;
 use tidelog_types::acl::{AclOperation, RESOURCE_NAME_BYTES_MAX, ResourceType};
 use tidelog_types::sync::MutexExt;
 use tokio::time::Instant;

@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 
 use tidelog_auth::token::TokenHash;
 use tidelog_metadata::SecurityTables;
-use tidelog_types::{GroupName, ErrorCode, Timestamp};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::user::{ANONYMOUS_USER, ScramVerifier};
+use tidelog_types::{ErrorCode, GroupName, Timestamp};
 use tokio::time::Instant;
 
 use super::quotas::Usage;

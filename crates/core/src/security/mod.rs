@@ -26,17 +26,17 @@
 //! - No log line, error or audit event contains a secret, or the name of a user that doesn't exist:
 //!   that name may be a mistyped password.
 
-pub(crate) mod audit;
+pub mod audit;
 mod authenticator;
 pub mod call_limits;
-pub(crate) mod calls;
+pub mod calls;
 pub(crate) mod denials;
 pub(crate) mod login;
 pub(crate) mod oidc;
 mod passwords;
-pub(crate) mod permit;
-pub(crate) mod policy;
-pub(crate) mod propagation;
+pub mod permit;
+pub mod policy;
+pub mod propagation;
 pub(crate) mod quotas;
 pub(crate) mod revocation;
 mod throttle;
@@ -47,8 +47,10 @@ use tidelog_metadata::SecurityTables;
 use tokio::sync::watch;
 
 use self::audit::Audit;
+pub use self::authenticator::{Authenticator, Probation, Transport};
 use self::denials::Denials;
 use self::oidc::Oidc;
+pub use self::passwords::ScramExchange;
 use self::quotas::Usages;
 use self::throttle::LoginThrottle;
 use crate::Core;
@@ -56,8 +58,6 @@ use crate::cluster::Cluster;
 use crate::config::AuthorizationMode;
 use crate::counters::{Counter, Gauge};
 use crate::tls::warnings::Warnings;
-pub use self::authenticator::{Authenticator, Probation, Transport};
-pub use self::passwords::ScramExchange;
 
 /// The security state of one broker.
 #[derive(Debug, Default)]
@@ -126,7 +126,7 @@ impl Core {
     }
 
     /// The security tables. Fails with a retriable error until the broker has caught up.
-    pub(crate) fn security_tables(&self) -> Result<Arc<SecurityTables>, crate::Error> {
+    pub fn security_tables(&self) -> Result<Arc<SecurityTables>, crate::Error> {
         let tables = self.security.tables.borrow().clone();
         tables
             .ok_or_else(|| self.unavailable("starting, and has not loaded its users and ACLs yet"))

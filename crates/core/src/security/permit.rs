@@ -7,7 +7,7 @@ use crate::{Error, Session};
 
 /// How a write reaches its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Route {
+pub enum Route {
     /// The writer has chosen the topic, and needs Write on it.
     Direct,
     /// A user with Write on the topic has set up the route: a binding, or a named dead-letter queue.
@@ -17,13 +17,13 @@ pub(crate) enum Route {
 
 /// Proof that a principal may write to a topic.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Permit<'a> {
+pub struct Permit<'a> {
     topic: &'a str,
 }
 
 impl<'a> Permit<'a> {
     /// Applies the ACLs of `writer` to `topic`, which need not exist.
-    pub(crate) fn obtain(writer: &Session, topic: &'a str, route: Route) -> Result<Self, Error> {
+    pub fn obtain(writer: &Session, topic: &'a str, route: Route) -> Result<Self, Error> {
         let resource = Resource::Topic(topic);
         match route {
             Route::Direct => writer.authorize(Operation::Write, resource)?,
@@ -39,7 +39,7 @@ impl<'a> Permit<'a> {
     }
 
     /// The topic that may be written.
-    pub(crate) const fn topic(self) -> &'a str {
+    pub const fn topic(self) -> &'a str {
         self.topic
     }
 }

@@ -13,7 +13,7 @@ use crate::config::SecurityConfig;
 
 /// An operation on a resource, in the terms of ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Action<'a> {
+pub struct Action<'a> {
     pub(crate) operation: AclOperation,
     pub(crate) resource_type: ResourceType,
     pub(crate) name: &'a str,
@@ -21,16 +21,16 @@ pub(crate) struct Action<'a> {
 
 /// The caller that a decision is about.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Subject<'a> {
-    pub(crate) principal: &'a str,
-    pub(crate) groups: &'a [String],
-    pub(crate) host: Option<IpAddr>,
-    pub(crate) is_admin: bool,
+pub struct Subject<'a> {
+    pub principal: &'a str,
+    pub groups: &'a [String],
+    pub host: Option<IpAddr>,
+    pub is_admin: bool,
 }
 
 /// A decision, with its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Decision<'a> {
+pub enum Decision<'a> {
     /// Allowed, because the caller is an administrator.
     Admin,
     /// Allowed or denied by this ACL.
@@ -42,7 +42,7 @@ pub(crate) enum Decision<'a> {
 }
 
 impl Decision<'_> {
-    pub(crate) fn is_allowed(self) -> bool {
+    pub fn is_allowed(self) -> bool {
         match self {
             Self::Admin => true,
             Self::Acl(acl) => acl.permission == Permission::Allow,
@@ -52,17 +52,13 @@ impl Decision<'_> {
 }
 
 /// Whether ACLs and quotas don't apply to a principal with these groups.
-pub(crate) fn is_admin(config: &SecurityConfig, principal: &str, groups: &[String]) -> bool {
+pub fn is_admin(config: &SecurityConfig, principal: &str, groups: &[String]) -> bool {
     principal.strip_prefix("User:") == Some(ADMIN_USER)
         || config.admins.iter().any(|admin| admin == principal || groups.contains(admin))
 }
 
 /// Decides whether `subject` may perform `action`.
-pub(crate) fn decide<'a>(
-    acls: &'a AclTable,
-    subject: Subject<'_>,
-    action: Action<'_>,
-) -> Decision<'a> {
+pub fn decide<'a>(acls: &'a AclTable, subject: Subject<'_>, action: Action<'_>) -> Decision<'a> {
     use AclOperation::{Alter, AlterConfigs, Create, Delete, IdempotentWrite, Write};
     use ResourceType::{Cluster, Topic};
     let Action { operation, resource_type, name } = action;
@@ -90,7 +86,7 @@ pub(crate) fn decide<'a>(
 }
 
 impl<'a> Action<'a> {
-    pub(crate) fn new(operation: Operation, resource: Resource<'a>) -> Self {
+    pub fn new(operation: Operation, resource: Resource<'a>) -> Self {
         let operation = operation.in_acls(resource);
         let (resource_type, name) = match resource {
             Resource::Cluster => (ResourceType::Cluster, CLUSTER_NAME),

@@ -12,7 +12,7 @@ pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until all brokers use the tables that this broker has applied. Returns the ids of those
 /// that are down or did not confirm in time.
-pub(crate) async fn confirm(core: &Core, cluster: &Cluster) -> Vec<u32> {
+pub async fn confirm(core: &Core, cluster: &Cluster) -> Vec<u32> {
     core.security.update(cluster);
     let (machine, dead) = (cluster.machine(), &cluster.dead_brokers());
     let request = &AwaitMetadataRequest { index: machine.applied().unwrap_or_default().index.0 };

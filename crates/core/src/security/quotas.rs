@@ -100,7 +100,7 @@ impl Session {
     }
 
     /// Counts `amount` against the caller's rate `key`.
-    pub(crate) fn charge(&self, key: QuotaKey, amount: usize) {
+    pub fn charge(&self, key: QuotaKey, amount: usize) {
         if !self.add_usage(key, amount as f64).is_zero() {
             self.core.security.over_quota.add(1);
         }
@@ -113,7 +113,7 @@ impl Session {
 
     /// Waits until the caller is within the rate `key`. Fails at once if that would take beyond
     /// `deadline`.
-    pub(crate) async fn wait_for_quota(
+    pub async fn wait_for_quota(
         &self,
         key: QuotaKey,
         deadline: Instant,

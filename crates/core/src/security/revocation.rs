@@ -64,7 +64,7 @@ impl Session {
     }
 
     /// Runs `check` now and after every change of access, until it fails.
-    pub(crate) async fn first_error(&self, check: impl Fn() -> Result<(), Error>) -> Error {
+    pub async fn first_error(&self, check: impl Fn() -> Result<(), Error>) -> Error {
         let mut access = self.watch_access();
         loop {
             if let Err(error) = check() {

@@ -3,7 +3,7 @@
 use tidelog_types::{RaftGroupId, TransactionalId};
 
 /// Identifies a task in its set.
-pub(crate) trait Key: Clone + Ord + Send + 'static {
+pub trait Key: Clone + Ord + Send + 'static {
     /// The subject's name in the log. The logger replaces a topic's id with its name.
     fn name(&self) -> String;
 }

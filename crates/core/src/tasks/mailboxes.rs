@@ -10,7 +10,7 @@ use super::{Handle, Key, Tasks};
 const MAILBOX_MAX: usize = 1_024;
 
 /// Tasks that each receive messages of type `M`.
-pub(crate) type Mailboxes<K, M> = Tasks<K, mpsc::Sender<M>>;
+pub type Mailboxes<K, M> = Tasks<K, mpsc::Sender<M>>;
 
 impl<M: Send + 'static> Handle for mpsc::Sender<M> {
     fn is_closed(&self) -> bool {
@@ -20,7 +20,7 @@ impl<M: Send + 'static> Handle for mpsc::Sender<M> {
 
 impl<K: Key, M: Send + 'static> Mailboxes<K, M> {
     /// Returns the mailbox of a task, and spawns `run` if the task is not running.
-    pub(crate) fn mailbox<F: Future<Output = ()> + Send + 'static>(
+    pub fn mailbox<F: Future<Output = ()> + Send + 'static>(
         &self,
         key: K,
         run: impl FnOnce(mpsc::Receiver<M>) -> F,
@@ -33,14 +33,14 @@ impl<K: Key, M: Send + 'static> Mailboxes<K, M> {
 
     /// Lets an idle task end, unless a message is on its way. Otherwise the old task and its
     /// successor could handle one caller's messages out of order.
-    pub(crate) fn retire(&self, key: &K, messages: &mpsc::Receiver<M>) -> bool {
+    pub fn retire(&self, key: &K, messages: &mpsc::Receiver<M>) -> bool {
         let mut tasks = self.0.locked();
         let is_idle = messages.sender_strong_count() == 1 && messages.is_empty();
         is_idle && tasks.remove(key).is_some()
     }
 
     /// Closes the mailboxes of the tasks that are not wanted. Those still handle their messages.
-    pub(crate) fn close_unless(&self, is_wanted: impl Fn(&K) -> bool) {
+    pub fn close_unless(&self, is_wanted: impl Fn(&K) -> bool) {
         self.0.locked().retain(|key, _| is_wanted(key));
     }
 }

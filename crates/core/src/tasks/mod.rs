@@ -23,16 +23,16 @@ use tokio::task::AbortHandle;
 use tracing::warn;
 
 use self::key::Key;
-pub(crate) use self::mailboxes::Mailboxes;
+pub use self::mailboxes::Mailboxes;
 pub(crate) use self::panics::panics;
 pub use self::panics::report_panics;
 
 /// At most one running task per key, each with a handle `H`. Dropping the set aborts its tasks.
 #[derive(Debug)]
-pub(crate) struct Tasks<K, H = ()>(Arc<Mutex<BTreeMap<K, Task<H>>>>);
+pub struct Tasks<K, H = ()>(Arc<Mutex<BTreeMap<K, Task<H>>>>);
 
 /// What the users of a task hold, such as its mailbox.
-pub(crate) trait Handle: Clone + Send + 'static {
+pub trait Handle: Clone + Send + 'static {
     /// Whether the task accepts no more work, although it may not have ended yet.
     fn is_closed(&self) -> bool {
         false
@@ -49,7 +49,7 @@ struct Task<H> {
 
 impl<K: Key, H: Handle> Tasks<K, H> {
     /// Returns the handle of the task for `key`, and calls `start` if there is no such task.
-    pub(crate) fn get_or_spawn(
+    pub fn get_or_spawn(
         &self,
         key: &K,
         start: impl FnOnce() -> (H, BoxFuture<'static, ()>),
@@ -65,7 +65,7 @@ impl<K: Key, H: Handle> Tasks<K, H> {
     }
 
     /// Aborts the tasks that are not wanted.
-    pub(crate) fn abort_unless(&self, is_wanted: impl Fn(&K, &H) -> bool) {
+    pub fn abort_unless(&self, is_wanted: impl Fn(&K, &H) -> bool) {
         self.0.locked().retain(|key, task| {
             let is_kept = is_wanted(key, &task.handle);
             if !is_kept {

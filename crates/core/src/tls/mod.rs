@@ -72,7 +72,7 @@ impl Tls {
     }
 
     /// The connector for hosts outside the cluster.
-    pub(crate) fn plain_connector(&self, env: &Environment) -> Arc<dyn Connector> {
+    pub fn plain_connector(&self, env: &Environment) -> Arc<dyn Connector> {
         Arc::clone(self.plain.as_ref().unwrap_or(&env.node.connector))
     }
 

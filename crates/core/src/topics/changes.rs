@@ -4,7 +4,10 @@
 
 use std::sync::Arc;
 
-use tidelog_metadata::{AssignmentTarget, Command, ConfigChange, ConfigScope, Machine, Outcome, ScopedConfig, Topic, TopicState};
+use tidelog_metadata::{
+    AssignmentTarget, Command, ConfigChange, ConfigScope, Machine, Outcome, ScopedConfig, Topic,
+    TopicState,
+};
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{BrokerId, ErrorCode, TopicId};
 use tokio::sync::Semaphore;
@@ -12,13 +15,13 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tracing::info;
 
+use super::risks::States;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unexpected, unknown_topic};
 use crate::key_placement::adopt_hash_for_index;
-use super::risks::States;
-use crate::topics::risks::compare;
 use crate::security::audit::changes::Change;
 use crate::security::audit::requests::format_configs;
+use crate::topics::risks::compare;
 use crate::{Error, Session, invalid, limits};
 
 /// Config names with their new values. `None` removes an override.
@@ -195,8 +198,7 @@ impl TopicChanges<'_> {
                         .topic_by_name(topic)
                         .map(|topic| compare(states, topic))
                         .unwrap_or_default();
-                    let risks =
-                        Vec::from_iter(risks.into_iter().map(|risk| risk.message));
+                    let risks = Vec::from_iter(risks.into_iter().map(|risk| risk.message));
                     let risks = (!risks.is_empty()).then(|| risks.join("; "));
                     info!(topic, configs, risks, "changed topic configs");
                 }
@@ -368,7 +370,7 @@ impl TopicChanges<'_> {
 }
 
 /// Looks up a live topic that is not internal.
-pub(crate) fn find_topic<'a>(machine: &'a Machine, name: &str) -> Result<&'a Topic, Error> {
+pub fn find_topic<'a>(machine: &'a Machine, name: &str) -> Result<&'a Topic, Error> {
     let found = machine.topic_by_name(name).filter(|topic| !topic.id.is_internal());
     found.ok_or_else(|| unknown_topic(name))
 }

@@ -8,7 +8,7 @@
 //! | `trim` | deletes the records before an offset |
 //! | `metadata` | describes and lists topics and brokers |
 
-pub(crate) mod changes;
+pub mod changes;
 pub(crate) mod metadata;
 mod native;
 pub mod risks;

@@ -1,8 +1,14 @@
 //! The gRPC calls that change topics and the cluster-wide topic defaults.
 
-use tidelog_proto::v1::create_topics_result::Result as Created;
-use tidelog_proto::v1::{AlterConfigsRequest, AlterConfigsResponse, AlterConfigsResult, AlterTopicDefaultsRequest, AlterTopicDefaultsResponse, ConfigEntry, ConfigValue, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsResult, CreateTopicsRequest, CreateTopicsResponse, CreateTopicsResult, CreatedTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicsResult, DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, NewTopic};
 use tidelog_metadata::ConfigScope;
+use tidelog_proto::v1::create_topics_result::Result as Created;
+use tidelog_proto::v1::{
+    AlterConfigsRequest, AlterConfigsResponse, AlterConfigsResult, AlterTopicDefaultsRequest,
+    AlterTopicDefaultsResponse, ConfigEntry, ConfigValue, CreatePartitionsRequest,
+    CreatePartitionsResponse, CreatePartitionsResult, CreateTopicsRequest, CreateTopicsResponse,
+    CreateTopicsResult, CreatedTopic, DeleteTopicsRequest, DeleteTopicsResponse,
+    DeleteTopicsResult, DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, NewTopic,
+};
 use tidelog_types::failpoint;
 use tokio::sync::Semaphore;
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use tidelog_types::TopicId;
 use tidelog_metadata::{ConfigScope, Machine, TierMode, Topic, TopicConfig};
 use tidelog_state::partition::WriteMode;
 use tidelog_text::format_millis;
-
+use tidelog_types::TopicId;
 
 /// The configs that guard a topic, each with its values from the weakest to the strongest, and with what
 /// a weaker value allows.
@@ -21,7 +20,7 @@ const GUARDS: [(&str, &[&str], &str); 6] = [
 
 /// The metadata without and with the changes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct States<'a> {
+pub struct States<'a> {
     /// Without the changes.
     pub before: &'a Machine,
     /// With the changes.
@@ -52,7 +51,7 @@ pub enum AtRisk {
 type Harms = Vec<(String, Option<AtRisk>)>;
 
 /// Compares one topic in the two states.
-pub(crate) fn compare(states: States<'_>, topic: &Topic) -> Vec<Risk> {
+pub fn compare(states: States<'_>, topic: &Topic) -> Vec<Risk> {
     let configs = states.before.topic_config(topic.id).zip(states.after.topic_config(topic.id));
     let Some((before, after)) = configs.filter(|_| !topic.id.is_internal()) else {
         return Vec::new();
@@ -67,7 +66,7 @@ pub(crate) fn compare(states: States<'_>, topic: &Topic) -> Vec<Risk> {
 }
 
 /// The risks of making a topic writable. Retention pauses while it is read-only.
-pub(super) fn resumed_retention(machine: &Machine, topic: &Topic) -> Vec<Risk> {
+pub fn resumed_retention(machine: &Machine, topic: &Topic) -> Vec<Risk> {
     let is_read_only =
         machine.mirrors().mode(topic.id).is_some_and(|mode| mode.mode == WriteMode::ReadOnly);
     let Some(config) = machine.topic_config(topic.id).filter(|_| is_read_only) else {
@@ -80,7 +79,10 @@ pub(super) fn resumed_retention(machine: &Machine, topic: &Topic) -> Vec<Risk> {
         .retention_bytes
         .map(|bytes| (format!("retention.bytes={bytes}"), AtRisk::BeyondSize(topic.id, bytes)));
     let risk = |(limit, records)| Risk {
-        message: format!("topic {}: {limit} applies again, which deletes older records", topic.name),
+        message: format!(
+            "topic {}: {limit} applies again, which deletes older records",
+            topic.name
+        ),
         records: Some(records),
     };
     by_age.into_iter().chain(by_size).map(risk).collect()
@@ -165,7 +167,10 @@ fn compaction(topic: &Topic, before: &TopicConfig, after: &TopicConfig) -> Harms
         .collect()
 }
 
-fn tiering(States { before, after }: States<'_>, topic: &Topic) -> Option<(String, Option<AtRisk>)> {
+fn tiering(
+    States { before, after }: States<'_>,
+    topic: &Topic,
+) -> Option<(String, Option<AtRisk>)> {
     match (before.tier_policy(topic.id).mode, after.tier_policy(topic.id).mode) {
         (TierMode::On | TierMode::Off, TierMode::Deleting) if before.may_have_objects(topic.id) => {
             let text = "remote.log.delete.on.disable deletes its uploads, and with them all \

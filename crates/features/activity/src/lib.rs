@@ -7,8 +7,8 @@
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
 
-pub mod peer;
 mod history;
+pub mod peer;
 pub(crate) mod report;
 mod trends;
 
@@ -16,16 +16,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_core::cluster::Cluster;
-use tidelog_core::{Core, Error, Session};
 use futures_util::future::{BoxFuture, join};
+use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::cluster::Cluster;
 use tidelog_core::features::Internals;
+use tidelog_core::{Core, Error, Session};
 use tidelog_proto::v1::ReportActivityRequest;
+use tidelog_queues::QueueHandle;
 use tidelog_types::Timestamp;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{MissedTickBehavior, interval};
-use tidelog_core::auth::{Operation, Resource};
-use tidelog_queues::QueueHandle;
 
 use self::history::History;
 pub use self::history::{BrokerActivity, GroupLag, QueueActivity, Sample, TopicActivity};
@@ -38,7 +38,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What this broker has recorded.
 #[derive(Debug, Default)]
-pub(crate) struct Activity(Mutex<History>);
+pub struct Activity(Mutex<History>);
 
 /// The recent activity of the whole cluster.
 #[derive(Clone, Debug, Default)]
@@ -144,5 +144,13 @@ pub fn groups_of_topic(session: &Session, topic: &str) -> Vec<String> {
 /// Returns a queue's rates at the last sample.
 #[must_use]
 pub fn queue_activity(session: &Session, queue: &QueueHandle) -> QueueActivity {
-    session.core.runtime::<Activity>().0.locked().queues.get(&queue.queue().id.0).copied().unwrap_or_default()
+    session
+        .core
+        .runtime::<Activity>()
+        .0
+        .locked()
+        .queues
+        .get(&queue.queue().id.0)
+        .copied()
+        .unwrap_or_default()
 }

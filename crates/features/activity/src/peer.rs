@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
-use tonic::service::Routes;
-use tidelog_proto::v1::activity_peer_service_server::{ActivityPeerService, ActivityPeerServiceServer};
-use tidelog_proto::v1::{ReportActivityRequest, ReportActivityResponse};
-use tonic::{Request, Response, Status};
 use tidelog_core::Core;
+use tidelog_core::features::Internals;
+use tidelog_proto::v1::activity_peer_service_server::{
+    ActivityPeerService, ActivityPeerServiceServer,
+};
+use tidelog_proto::v1::{ReportActivityRequest, ReportActivityResponse};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
 
 use crate::report;
 

@@ -1,10 +1,12 @@
 //! One broker's report of its activity.
 
-use tidelog_core::features::Internals;
-use tidelog_proto::v1::{ActivityOfGroup, ActivityOfQueue, ActivityOfReplica, LatencyBucket, ReportActivityResponse};
-use tidelog_queues::QueueRuntime;
 use tidelog_core::Core;
 use tidelog_core::cluster::Cluster;
+use tidelog_core::features::Internals;
+use tidelog_proto::v1::{
+    ActivityOfGroup, ActivityOfQueue, ActivityOfReplica, LatencyBucket, ReportActivityResponse,
+};
+use tidelog_queues::QueueRuntime;
 
 pub(crate) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse {
     let mut replicas = Vec::new();
@@ -32,12 +34,13 @@ pub(crate) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse
         lag_records: lag.of_all.records,
         lag_ms: lag.of_all.age(now).map(|age| age.as_millis() as u64),
     });
-    let queues = core.runtime::<QueueRuntime>().progress.all().into_iter().map(|status| ActivityOfQueue {
-        queue_id: status.queue.id.0,
-        partition: status.partition.0,
-        delivered: status.delivered,
-        acked: status.acked,
-    });
+    let queues =
+        core.runtime::<QueueRuntime>().progress.all().into_iter().map(|status| ActivityOfQueue {
+            queue_id: status.queue.id.0,
+            partition: status.partition.0,
+            delivered: status.delivered,
+            acked: status.acked,
+        });
     let bucket = |(seconds, count)| LatencyBucket { seconds, count };
     ReportActivityResponse {
         produced_records: core.counters.produce_records.value(),

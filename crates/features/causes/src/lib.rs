@@ -7,22 +7,22 @@
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
 
-mod service;
 mod node;
 mod search;
+mod service;
 mod tree;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use tidelog_core::{Error, Session, invalid, limits};
 use tidelog_proto::v1::{TraceEventRequest, TraceEventResponse};
 use tidelog_types::ErrorCode;
 use tidelog_types::event::RecordPosition;
-use tidelog_core::{Error, Session, invalid, limits};
 
-pub use self::service::CauseCalls;
 use self::node::{Node, position_from_wire};
 use self::search::Search;
+pub use self::service::CauseCalls;
 use self::tree::Graph;
 
 const WITHIN_DEFAULT_MS: u64 = 3_600_000;

@@ -1,10 +1,10 @@
 //! What a record says about its identity and its cause.
 
+use tidelog_core::partition::headers::header;
+use tidelog_core::{Error, invalid};
 use tidelog_proto::v1::{self, Record};
 use tidelog_types::event::{CAUSATION_ID, CAUSE, Envelope, RecordPosition};
 use tidelog_types::{Offset, PartitionId, queue};
-use tidelog_core::partition::headers::header;
-use tidelog_core::{Error, invalid};
 
 /// Texts are truncated to this many bytes.
 const TEXT_BYTES_MAX: usize = 256;

@@ -2,17 +2,20 @@
 
 use std::ops::{ControlFlow, RangeInclusive};
 
-use tidelog_core::features::Internals;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{FetchRecordsRequest, FetchRecordsResponse, OffsetSpec, TraceEventRequest, TraceEventResponse, TracedEvent};
-use tidelog_types::event::RecordPosition;
-use tidelog_types::{AUDIT_TOPIC, ErrorCode, Offset, PartitionId, TopicName, TopicPartition};
-use tokio::time::{Instant, timeout_at};
 use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::features::Internals;
 use tidelog_core::fetch::records;
 use tidelog_core::request::{admin_deadline, at_most};
 use tidelog_core::{Error, Session, limits};
+use tidelog_proto::v1::offset_spec::Spec;
+use tidelog_proto::v1::{
+    FetchRecordsRequest, FetchRecordsResponse, OffsetSpec, TraceEventRequest, TraceEventResponse,
+    TracedEvent,
+};
+use tidelog_types::event::RecordPosition;
+use tidelog_types::{AUDIT_TOPIC, ErrorCode, Offset, PartitionId, TopicName, TopicPartition};
+use tokio::time::{Instant, timeout_at};
 
 use crate::node::Node;
 

@@ -1,21 +1,21 @@
 //! Checks an append on its own, before it shares a batch with others.
 
 use prost::Message;
+use tidelog_core::auth::Operation;
+use tidelog_core::cluster::route::Repeat;
+use tidelog_core::features::Validation;
+use tidelog_core::key_placement::first_unstored;
+use tidelog_core::partition::{Need, serving};
+use tidelog_core::request::at_most;
+use tidelog_core::{Error, Limit, Session, gate, invalid, limits, partition};
+use tidelog_metadata::KeyConfig;
 use tidelog_proto::v1::condition::Test;
 use tidelog_proto::v1::{KeyAppendRecord, KeyAppendRequest, KeyAppendResponse, Record};
-use tidelog_metadata::KeyConfig;
 use tidelog_types::key::{CONDITIONS_MAX, VERSION_MAX};
 use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, RaftGroupId};
 use tokio::time::Instant;
-use tidelog_core::features::Validation;
-use tidelog_core::auth::Operation;
-use tidelog_core::cluster::route::Repeat;
-use tidelog_core::{gate, Error, Limit, Session, invalid, limits, partition};
-use tidelog_core::key_placement::first_unstored;
-use tidelog_core::partition::{Need, serving};
-use tidelog_core::request::at_most;
 
 use crate::batch::Append;
 use crate::decision::{batch_bytes, end_condition, keys};
@@ -75,7 +75,7 @@ async fn append_here(
     if let Some(rules) = rules.content {
         let batch = partition::encode(records(), core.now())?;
         let (cluster, topic, deadline) = (&*call.cluster, &replica.topic, call.deadline);
-Validation { core, cluster, topic, rules, batch: &batch, deadline }.run().await?;
+        Validation { core, cluster, topic, rules, batch: &batch, deadline }.run().await?;
     }
     let append = Append { request: request.clone(), _memory: memory };
     let outcome = gate::submit(core, &call.cluster, group, append).await?;

@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use tidelog_core::features::Internals;
 use bytes::Bytes;
-use tidelog_proto::v1::key_append_response::Result as Outcome;
-use tidelog_proto::v1::{KeyAppendRequest, KeysAppended, Record};
-use tidelog_types::batch::Codec;
-use tidelog_types::key::Token;
-use tidelog_types::{Offset, RaftGroupId, canary, queue};
 use tidelog_core::cluster::unknown_topic;
 use tidelog_core::gate::{self, Decided, Turn};
 use tidelog_core::index::{IndexKey, Rows};
 use tidelog_core::partition::headers::{header, number_header};
 use tidelog_core::partition::{Writer, invalid_batch};
 use tidelog_core::{Error, Reservation, invalid};
+use tidelog_proto::v1::key_append_response::Result as Outcome;
+use tidelog_proto::v1::{KeyAppendRequest, KeysAppended, Record};
+use tidelog_types::batch::Codec;
+use tidelog_types::key::Token;
+use tidelog_types::{Offset, RaftGroupId, canary, queue};
 
 use crate::decision::{Accepted, KeyState, Pending, RECORD_COUNT, batch_bytes, end_condition, keys};
 use crate::view::View;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tidelog_core::Error;
 use tidelog_proto::v1::condition::Test;
 use tidelog_proto::v1::{Condition, Conflict, FailedCondition, KeyAppendRequest, Record};
 use tidelog_types::batch::{BatchError, Builder, HEADER_BYTES, NewRecord};
 use tidelog_types::key::{VERSION, VERSION_MAX};
 use tidelog_types::{ErrorCode, Offset, Timestamp, canary, queue};
-use tidelog_core::Error;
 
 use crate::quoted;
 

@@ -2,21 +2,23 @@
 
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use prost::Message;
-use tidelog_proto::v1::{FetchOffsetsRequest, Freshness, TopicPartition, WaitForGroupRequest, WaitForGroupResponse};
+use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::cluster::forward::Rpc;
+use tidelog_core::cluster::route::Repeat;
+use tidelog_core::features::Internals;
+use tidelog_core::limits::Backoff;
+use tidelog_core::partition::{Need, fresh_view, led_partition, serving};
+use tidelog_core::request::admin_deadline;
+use tidelog_core::security::call_limits::Class;
+use tidelog_core::{Error, Session, invalid};
+use tidelog_proto::v1::{
+    FetchOffsetsRequest, Freshness, TopicPartition, WaitForGroupRequest, WaitForGroupResponse,
+};
 use tidelog_types::key::Token;
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId};
 use tokio::time::{Instant, timeout_at};
-use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::cluster::forward::Rpc;
-use tidelog_core::cluster::route::Repeat;
-use tidelog_core::limits::Backoff;
-use tidelog_core::partition::{Need, led_partition, fresh_view, serving};
-use tidelog_core::request::admin_deadline;
-use tidelog_core::security::call_limits::Class;
-use tidelog_core::{Error, Session, invalid};
 
 use crate::route::Call;
 use crate::view::View;

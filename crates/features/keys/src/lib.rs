@@ -30,7 +30,6 @@
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
 
-mod service;
 mod append;
 mod batch;
 mod decision;
@@ -39,6 +38,7 @@ mod locate;
 mod read;
 mod route;
 mod scan;
+mod service;
 mod view;
 mod watch;
 

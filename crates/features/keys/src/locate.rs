@@ -3,11 +3,11 @@
 //! Partitions have no common order. So if a key's records in several partitions disagree, the read fails
 //! instead of guessing.
 
-use tidelog_proto::v1::KeyRecord;
-use tidelog_metadata::Topic;
-use tidelog_types::partitioner::KeyHash;
 use tidelog_core::key_placement::copy_advice;
 use tidelog_core::{Error, invalid};
+use tidelog_metadata::Topic;
+use tidelog_proto::v1::KeyRecord;
+use tidelog_types::partitioner::KeyHash;
 
 use crate::quoted;
 

@@ -4,11 +4,13 @@ use std::io;
 use std::ops::Range;
 
 use futures_util::stream::{self, StreamExt};
-use tidelog_proto::v1::{KeyGetRequest, KeyGetResponse, KeyHistoryRequest, KeyHistoryResponse, KeyRecord};
-use tidelog_types::{Offset, RaftGroupId};
 use tidelog_core::fetch::reader::READ_BYTES_MIN;
 use tidelog_core::index::{IndexKey, KeyRow, Rows};
 use tidelog_core::{Error, Reservation, Session, invalid, limits, size};
+use tidelog_proto::v1::{
+    KeyGetRequest, KeyGetResponse, KeyHistoryRequest, KeyHistoryResponse, KeyRecord,
+};
+use tidelog_types::{Offset, RaftGroupId};
 
 use crate::freshness::Read;
 use crate::locate::{current, needs_all_partitions, time_of};

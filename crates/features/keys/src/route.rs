@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
-use tidelog_metadata::{KeyConfig, Machine, Topic};
-use tidelog_types::{ErrorCode, PartitionId, RaftGroupId, TopicId};
-use tokio::time::Instant;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::cluster::forward::Rpc;
 use tidelog_core::cluster::route::{Policy, Repeat, is_temporary};
 use tidelog_core::cluster::{Cluster, unknown_topic};
+use tidelog_core::features::Internals;
 use tidelog_core::key_placement::confirm_in_background;
 use tidelog_core::partition::partition_of;
 use tidelog_core::request::admin_deadline;
 use tidelog_core::{Error, Session, invalid};
+use tidelog_metadata::{KeyConfig, Machine, Topic};
+use tidelog_types::{ErrorCode, PartitionId, RaftGroupId, TopicId};
+use tokio::time::Instant;
 
 /// The timeout of one repeatable attempt, so that a frozen leader cannot use up the whole deadline.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);

@@ -5,12 +5,12 @@
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use prost::Message;
-use tidelog_proto::v1::{KeyRecord, KeyScanRequest, KeyScanResponse};
-use tidelog_types::RaftGroupId;
-use tidelog_types::key::{PREFIX_BYTES_MAX, before_delimiter};
 use tidelog_core::index::{IndexKey, Rows};
 use tidelog_core::request::at_most;
 use tidelog_core::{Error, Session, invalid};
+use tidelog_proto::v1::{KeyRecord, KeyScanRequest, KeyScanResponse};
+use tidelog_types::RaftGroupId;
+use tidelog_types::key::{PREFIX_BYTES_MAX, before_delimiter};
 
 use crate::freshness::Read;
 use crate::locate::{current, is_tombstone, key_of, needs_all_partitions};

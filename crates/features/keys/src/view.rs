@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use tidelog_proto::v1::KeyRecord;
-use tidelog_raft::{Partition, Progress};
-use tidelog_types::batch::{self, BatchError, SharedBatch};
-use tidelog_types::key::{VERSION, version_in};
-use tidelog_types::{ErrorCode, Offset, RaftGroupId, canary};
+use tidelog_core::features::Internals;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::gate::Turn;
 use tidelog_core::index::{self, IndexKey, KeyRow, Removed, Rows};
 use tidelog_core::partition::headers::header;
 use tidelog_core::partition::{self, batch_at, complete_from, invalid_batch, record_to_proto, wait_until_readable};
 use tidelog_core::{Core, Error};
+use tidelog_proto::v1::KeyRecord;
+use tidelog_raft::{Partition, Progress};
+use tidelog_types::batch::{self, BatchError, SharedBatch};
+use tidelog_types::key::{VERSION, version_in};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, canary};
 
 /// A replica, and how far it had applied the log when a read began.
 pub(crate) struct View<'a> {

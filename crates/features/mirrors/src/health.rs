@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_core::limits::FEATURE_WARNINGS_MAX;
 use tidelog_core::Core;
 use tidelog_core::cluster::Cluster;
+use tidelog_core::limits::FEATURE_WARNINGS_MAX;
 
 use crate::{alarms, status};
 
-
 /// One line per problem. Partitions with the same problem share a line.
-pub(crate) fn warnings(core: &Core, cluster: &Cluster) -> Vec<String> {
+pub fn warnings(core: &Core, cluster: &Cluster) -> Vec<String> {
     let machine = cluster.machine();
     let mut warnings = Vec::new();
     for name in machine.mirrors().all().keys() {

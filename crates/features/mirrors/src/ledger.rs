@@ -1,8 +1,8 @@
 //! Changes a mirror's [`Ledger`] in the metadata.
 
-use tidelog_metadata::{Ledger, MirrorChange, Section};
 use tidelog_core::Error;
 use tidelog_core::cluster::Cluster;
+use tidelog_metadata::{Ledger, MirrorChange, Section};
 
 use crate::link::change;
 

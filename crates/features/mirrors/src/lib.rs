@@ -28,48 +28,48 @@
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
 
-pub mod metrics;
-pub mod peer;
-pub mod move_reports;
-mod service;
-pub(crate) mod calls;
-pub(crate) mod health;
 pub(crate) mod alarms;
+pub(crate) mod calls;
+pub mod health;
 mod ledger;
 mod link;
+pub mod metrics;
 mod modes;
+pub mod move_reports;
 mod omissions;
+pub mod peer;
 mod records;
 #[cfg(test)]
 mod samples;
 mod seeds;
+mod service;
 mod source;
-pub(crate) mod status;
+pub mod status;
 mod supervisor;
 mod sync;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use tidelog_core::cluster::Cluster;
-use tidelog_core::{Core, limits};
 use futures_util::future::BoxFuture;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::config::MirrorConfig;
+use tidelog_core::counters::Counter;
+use tidelog_core::{Core, limits};
 use tidelog_raft::Throttle;
 use tidelog_types::RaftGroupId;
 use tokio::sync::Semaphore;
-use tidelog_core::config::MirrorConfig;
-use tidelog_core::counters::Counter;
 
-pub use self::service::MirrorCalls;
 use self::records::Observation;
+pub use self::seeds::copy as copy_batches;
+pub use self::service::MirrorCalls;
 use self::source::Source;
 use self::sync::Job;
-pub(crate) use self::seeds::copy as copy_batches;
-pub(crate) use self::sync::rewinds::{SafeOffsets, rewind as rewind_groups};
+pub use self::sync::rewinds::{SafeOffsets, rewind as rewind_groups};
 
 /// What the mirror tasks of a broker share.
 #[derive(Debug)]
-pub(crate) struct MirrorRuntime {
+pub struct MirrorRuntime {
     /// The sources of the running mirrors, with their idle connections.
     sources: Mutex<BTreeMap<String, Arc<Source>>>,
     /// What this broker has seen of the source partitions while it led their copies.

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tidelog_core::cluster::{Cluster, rejected};
 use tidelog_core::features::Internals;
+use tidelog_core::{Core, Error, limits};
 use tidelog_kafka_wire::Call;
+use tidelog_metadata::{
+    Command, Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section,
+};
 use tidelog_proto::v1::{ExportToMirrorRequest, ExportToMirrorResponse};
-use tidelog_metadata::{Command, Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicId};
 use tokio::time::Instant;
-use tidelog_core::cluster::{Cluster, rejected};
-use tidelog_core::{Core, Error, limits};
 
 use crate::MirrorRuntime;
 use crate::ledger::{self, Entries};
@@ -34,7 +36,10 @@ impl Link {
         let mirror = find(&machine, name)?;
         let link = Self::with_settings(core, name, mirror.settings.clone()).await?;
         if mirror.is_running() {
-            core.runtime::<MirrorRuntime>().sources.locked().insert(name.to_owned(), Arc::clone(&link.source));
+            core.runtime::<MirrorRuntime>()
+                .sources
+                .locked()
+                .insert(name.to_owned(), Arc::clone(&link.source));
         }
         Ok(link)
     }
@@ -48,7 +53,8 @@ impl Link {
         // The mirror's own tasks must keep expecting its cluster.
         let is_same = |mirror: &Mirror| mirror.settings.source_cluster == settings.source_cluster;
         let is_same = find(&core.cluster()?.machine(), name).is_ok_and(is_same);
-        let known = core.runtime::<MirrorRuntime>().sources.locked().get(name).filter(|_| is_same).cloned();
+        let known =
+            core.runtime::<MirrorRuntime>().sources.locked().get(name).filter(|_| is_same).cloned();
         let source = Source::load(core, name, known).await?;
         source.expect_cluster(&settings.source_cluster);
         Ok(Self {

@@ -1,13 +1,13 @@
 //! The mirror partitions that this broker leads, and the controller's jobs.
 
-use tidelog_core::features::Internals;
-use tidelog_proto::v1::MirrorPartition;
-use tidelog_core::metrics::Page;
 use tidelog_core::cluster::Cluster;
+use tidelog_core::features::Internals;
+use tidelog_core::metrics::Page;
 use tidelog_core::{Core, limits};
+use tidelog_proto::v1::MirrorPartition;
 
-use crate::{MirrorRuntime, status};
 use crate::alarms::{self, Lack};
+use crate::{MirrorRuntime, status};
 
 tidelog_core::families! {
     "Mirrors" {

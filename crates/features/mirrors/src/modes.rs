@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::{FutureExt, StreamExt, stream};
-use tidelog_raft::Partition;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::features::Internals;
+use tidelog_core::partition::{append_mirrored, propose_error};
+use tidelog_core::{Core, Error};
 use tidelog_metadata::TopicMode;
+use tidelog_raft::Partition;
 use tidelog_state::partition::ModeCommand;
 use tidelog_types::sync::MutexExt;
 use tokio::time::timeout;
 use tracing::debug;
-use tidelog_core::cluster::Cluster;
-use tidelog_core::partition::{append_mirrored, propose_error};
-use tidelog_core::{Core, Error};
 
 use crate::MirrorRuntime;
 
@@ -57,7 +57,12 @@ async fn apply(
 ) -> Result<(), Error> {
     let group = partition.group();
     if partition.write_state().revision < wanted.revision {
-        let seen = core.runtime::<MirrorRuntime>().observations.locked().get(&group).and_then(|seen| seen.end);
+        let seen = core
+            .runtime::<MirrorRuntime>()
+            .observations
+            .locked()
+            .get(&group)
+            .and_then(|seen| seen.end);
         let command = ModeCommand::Set {
             revision: wanted.revision,
             mode: wanted.mode,

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_proto::v1;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::{Error, limits};
 use tidelog_metadata::{Command, Machine, MoveReport};
+use tidelog_proto::v1;
 use tidelog_types::Timestamp;
 use tidelog_types::inventory::Path;
 use tokio::time::Instant;
-use tidelog_core::cluster::Cluster;
-use tidelog_core::{Error, limits};
 
 /// An empty report. `id` tells the moves of one `source` apart.
-pub(crate) fn new(path: Path, source: impl ToString, id: u128, time: Timestamp) -> MoveReport {
+pub fn new(path: Path, source: impl ToString, id: u128, time: Timestamp) -> MoveReport {
     MoveReport {
         command: command(path).to_owned(),
         source: source.to_string(),
@@ -22,13 +22,13 @@ pub(crate) fn new(path: Path, source: impl ToString, id: u128, time: Timestamp) 
 }
 
 /// The stored reports of some paths, oldest first.
-pub(crate) fn of(machine: &Machine, paths: [Path; 2]) -> impl Iterator<Item = &MoveReport> {
+pub fn of(machine: &Machine, paths: [Path; 2]) -> impl Iterator<Item = &MoveReport> {
     let commands = paths.map(command);
     machine.move_reports().iter().filter(move |report| commands.contains(&&*report.command))
 }
 
 /// Adds what the metadata knows of the same move.
-pub(crate) fn merged(machine: &Machine, mut report: MoveReport) -> MoveReport {
+pub fn merged(machine: &Machine, mut report: MoveReport) -> MoveReport {
     report.normalize();
     let known = machine.move_reports().iter().find(|known| known.is_same_move(&report));
     let Some(mut known) = known.cloned() else { return report };
@@ -37,7 +37,7 @@ pub(crate) fn merged(machine: &Machine, mut report: MoveReport) -> MoveReport {
 }
 
 /// Like [`merged`], and stores the result.
-pub(crate) async fn store(cluster: &Cluster, report: MoveReport) -> Result<MoveReport, Error> {
+pub async fn store(cluster: &Cluster, report: MoveReport) -> Result<MoveReport, Error> {
     let machine = cluster.machine();
     let report = merged(&machine, report);
     if !machine.move_reports().contains(&report) {
@@ -47,7 +47,7 @@ pub(crate) async fn store(cluster: &Cluster, report: MoveReport) -> Result<MoveR
     Ok(report)
 }
 
-pub(crate) fn to_proto(report: &MoveReport) -> v1::MoveReport {
+pub fn to_proto(report: &MoveReport) -> v1::MoveReport {
     let list = |names: &BTreeSet<String>| names.iter().cloned().collect();
     v1::MoveReport {
         command: report.command.clone(),

@@ -1,13 +1,13 @@
 //! What a mirror does not copy, and the operator's consent to that.
 
 use serde::{Deserialize, Serialize};
-use tidelog_proto::v1::MirrorOmission;
-use tidelog_metadata::{Ledger, MirrorSettings, Section};
-use tidelog_types::ErrorCode;
-use tidelog_types::inventory::{Kind, Path};
 use tidelog_core::cluster::Cluster;
 use tidelog_core::request::at_most;
 use tidelog_core::{Error, invalid};
+use tidelog_metadata::{Ledger, MirrorSettings, Section};
+use tidelog_proto::v1::MirrorOmission;
+use tidelog_types::ErrorCode;
+use tidelog_types::inventory::{Kind, Path};
 
 use crate::ledger;
 

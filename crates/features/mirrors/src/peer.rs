@@ -2,20 +2,23 @@
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
-use tonic::service::Routes;
 use prost::Message;
-use tidelog_proto::v1::mirror_peer_service_server::{MirrorPeerService, MirrorPeerServiceServer};
-use tidelog_proto::v1::{CopyOffsetsRequest, CopyOffsetsResponse, ReportMirrorRequest, ReportMirrorResponse};
-use tonic::{Request, Response, Status};
+use tidelog_core::features::Internals;
 use tidelog_core::limits::MESSAGE_BYTES_MAX;
 use tidelog_core::{Core, groups, invalid};
+use tidelog_proto::v1::mirror_peer_service_server::{MirrorPeerService, MirrorPeerServiceServer};
+use tidelog_proto::v1::{
+    CopyOffsetsRequest, CopyOffsetsResponse, ReportMirrorRequest, ReportMirrorResponse,
+};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
 
 use crate::status;
 
 /// Adds the service. It authorizes nothing, so serve it on the internal listener alone.
 pub fn add_service(core: &Arc<Core>, routes: Routes) -> Routes {
-    let service = MirrorPeerServiceServer::new(MirrorPeer(Arc::clone(core))).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let service = MirrorPeerServiceServer::new(MirrorPeer(Arc::clone(core)))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX);
     routes.add_service(service)
 }
 

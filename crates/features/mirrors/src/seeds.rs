@@ -9,16 +9,16 @@
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use tidelog_core::partition::{LogReader, decode, is_visible, wait_until_readable};
+use tidelog_core::{Core, limits};
+use tidelog_metadata::{Ledger, Machine, Section, TopicState};
 use tidelog_proto::v1::MirrorTopic;
 use tidelog_raft::Partition;
-use tidelog_metadata::{Ledger, Machine, Section, TopicState};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::batch::{self, Batch, BatchError, SharedBatch};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, TopicId};
-use tidelog_core::partition::{LogReader, decode, is_visible, wait_until_readable};
-use tidelog_core::{Core, limits};
 
 use crate::link::Link;
 
@@ -124,7 +124,7 @@ fn may_lack_tombstones(
 }
 
 /// Turns this cluster's committed batches into those that a mirror would write from offset `from` on.
-pub(crate) fn copy(batches: Vec<SharedBatch>, from: Offset) -> Result<Vec<Batch>, BatchError> {
+pub fn copy(batches: Vec<SharedBatch>, from: Offset) -> Result<Vec<Batch>, BatchError> {
     let copy = |batch: SharedBatch| {
         let (bytes, origin) = (batch.into_bytes(), batch::Origin::Tidelog);
         let mirrored = batch::mirror(&bytes, from, origin, limits::DECOMPRESSED_BYTES_MAX);

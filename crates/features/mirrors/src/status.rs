@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use prost::Message;
+use tidelog_core::Core;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::cluster::hosted::can_serve;
+use tidelog_core::features::Internals;
+use tidelog_metadata::{Machine, Topic};
 use tidelog_proto::v1::{self, MirrorPartition, MirrorTopic, ReportMirrorRequest};
 use tidelog_raft::Partition;
-use tidelog_metadata::{Machine, Topic};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{Instant, sleep};
-use tidelog_core::Core;
-use tidelog_core::cluster::Cluster;
-use tidelog_core::cluster::hosted::can_serve;
 
 use crate::MirrorRuntime;
 use crate::omissions::Omission;
@@ -65,12 +65,7 @@ pub(crate) fn local(core: &Core, cluster: &Cluster, name: &str, topics: &[TopicI
 }
 
 /// Asks all live brokers. The result has those of `topics` that exist, sorted by name.
-pub(crate) async fn survey(
-    core: &Core,
-    cluster: &Cluster,
-    name: &str,
-    topics: &[TopicId],
-) -> v1::Mirror {
+pub async fn survey(core: &Core, cluster: &Cluster, name: &str, topics: &[TopicId]) -> v1::Mirror {
     let request = &ReportMirrorRequest {
         name: name.to_owned(),
         topic_ids: topics.iter().map(TopicId::to_string).collect(),
@@ -137,8 +132,13 @@ fn of_partition(core: &Core, partition: &Partition) -> MirrorPartition {
     let end = progress.high_watermark;
 
     let is_mirror = writes.mode == WriteMode::Mirror;
-    let seen =
-        core.runtime::<MirrorRuntime>().observations.locked().get(&partition.group()).filter(|_| is_mirror).cloned();
+    let seen = core
+        .runtime::<MirrorRuntime>()
+        .observations
+        .locked()
+        .get(&partition.group())
+        .filter(|_| is_mirror)
+        .cloned();
     let seen = seen.unwrap_or_default();
     let caught_up = seen.caught_up.max(writes.source.caught_up);
     let own_end = if is_mirror { writes.mirrored_from } else { end };

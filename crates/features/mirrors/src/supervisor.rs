@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_core::Core;
+use tidelog_core::cluster::Cluster;
 use tidelog_core::features::Internals;
+use tidelog_core::tasks::Tasks;
 use tidelog_state::partition::WriteMode;
 use tidelog_types::RaftGroupId;
 use tidelog_types::sync::MutexExt;
 use tokio::time::timeout;
-use tidelog_core::Core;
-use tidelog_core::cluster::Cluster;
-use tidelog_core::tasks::Tasks;
 
 use crate::{MirrorRuntime, modes, records, sync};
 
@@ -37,7 +37,10 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
         keep(&jobs, controlled, |name| sync::run(Arc::clone(&core), Arc::clone(&cluster), name));
         core.runtime::<MirrorRuntime>().sources.locked().retain(|name, _| running.contains(&name));
         core.runtime::<MirrorRuntime>().jobs.locked().retain(|name, _| controlled.contains(&name));
-        core.runtime::<MirrorRuntime>().observations.locked().retain(|group, _| is_mirror(&cluster, *group));
+        core.runtime::<MirrorRuntime>()
+            .observations
+            .locked()
+            .retain(|group, _| is_mirror(&cluster, *group));
         cluster.cleanable.locked().retain(|group, _| tables.copying(group.topic).is_some());
         let is_closed = if tables.is_empty() {
             metadata.changed().await.is_err()

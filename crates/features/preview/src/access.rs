@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidelog_proto::v1::PreviewChangesRequest;
-use tidelog_metadata::{Machine, SecurityChange};
-use tidelog_state::queue::Delegator;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::cluster::rejected;
 use tidelog_core::config::CertificatePrincipal;
-use tidelog_queues::calls::handover::inherited_routes;
-use tidelog_queues::calls::route_users::resolve;
-use tidelog_queues::rights::{Ends, Rights, describe};
 use tidelog_core::security::calls::acls::add_acl;
 use tidelog_core::security::policy::Action;
 use tidelog_core::{Error, Session};
+use tidelog_metadata::{Machine, SecurityChange};
+use tidelog_proto::v1::PreviewChangesRequest;
+use tidelog_queues::calls::handover::inherited_routes;
+use tidelog_queues::calls::route_users::resolve;
+use tidelog_queues::rights::{Ends, Rights, describe};
+use tidelog_state::queue::Delegator;
 
 use crate::Finding;
 

@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::{FutureExt, StreamExt, stream};
+use tidelog_core::Session;
+use tidelog_core::features::Internals;
+use tidelog_core::topics::risks::AtRisk;
 use tidelog_proto::v1::list_offsets_result::Result as Listed;
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{ChangeRisk, ListOffsetsItem, ListOffsetsRequest, OffsetBound, OffsetSpec, QueuePartition, RetentionLimits};
+use tidelog_proto::v1::{
+    ChangeRisk, ListOffsetsItem, ListOffsetsRequest, OffsetBound, OffsetSpec, QueuePartition,
+    RetentionLimits,
+};
+use tidelog_queues::{Access, QualifiedName, QueueAccess};
 use tidelog_types::{Timestamp, TopicId, plural};
 use tokio::time::{Instant, timeout_at};
-use tidelog_core::topics::risks::AtRisk;
-use tidelog_core::Session;
-use tidelog_queues::{Access, QualifiedName};
 
 use crate::Finding;
 

@@ -8,28 +8,28 @@
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
 
-mod service;
 mod access;
 mod counts;
 mod queues;
+mod service;
 
 use std::collections::BTreeSet;
 
+use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::cluster::{rejected, unknown_topic};
 use tidelog_core::features::Internals;
-use tidelog_metadata::{Topic, Command, ConfigChange, ConfigScope, Machine, QUEUES_MAX};
+use tidelog_core::request::{at_most, task_failed};
+use tidelog_core::topics::risks::{self, Risk, States};
+use tidelog_core::{Error, Session, limits};
+use tidelog_metadata::{Command, ConfigChange, ConfigScope, Machine, QUEUES_MAX, Topic};
 use tidelog_proto::v1::{ChangeRisk, ConfigValue, PreviewChangesRequest, PreviewChangesResponse};
+use tidelog_queues::QualifiedName;
 use tidelog_state::TOPICS_MAX;
 use tidelog_types::plural;
 use tokio::time::Instant;
-use tidelog_core::topics::risks::{self, Risk, States};
-use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::cluster::{rejected, unknown_topic};
-use tidelog_queues::QualifiedName;
-use tidelog_core::request::{at_most, task_failed};
-use tidelog_core::{Error, Session, limits};
 
-pub use self::service::PreviewCalls;
 use self::counts::Count;
+pub use self::service::PreviewCalls;
 
 /// A risk whose records are not counted yet.
 #[derive(Debug)]

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_proto::v1::ConfigureQueueRequest;
-use tidelog_metadata::Machine;
-use tidelog_state::queue::DeathReason;
-use tidelog_types::TopicId;
-use tidelog_text::format_millis;
-use tidelog_core::topics::risks::{AtRisk, States, is_tighter};
 use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::topics::risks::{AtRisk, States, is_tighter};
+use tidelog_core::{Error, Session, invalid};
+use tidelog_metadata::Machine;
+use tidelog_proto::v1::ConfigureQueueRequest;
 use tidelog_queues::calls::definitions::requested_settings;
 use tidelog_queues::calls::native::name_of;
 use tidelog_queues::{Overflow, Queue, QueueSettings, group_name, topic_name};
-use tidelog_core::{Error, Session, invalid};
+use tidelog_state::queue::DeathReason;
+use tidelog_text::format_millis;
+use tidelog_types::TopicId;
 
-use crate::counts::{Count, Messages};
 use crate::Finding;
+use crate::counts::{Count, Messages};
 
 /// Compares the queues that `changes` names, and those on `topics`.
 pub(crate) fn compare(

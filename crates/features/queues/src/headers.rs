@@ -1,9 +1,9 @@
 //! Reads and writes the record headers that queues use.
 
 use serde::{Deserialize, Serialize};
+use tidelog_core::partition::headers::{ROUTING_KEY, header};
 use tidelog_proto::v1::{Record, RecordHeader};
 use tidelog_types::queue::{self, MADE_UP_ID_PREFIX};
-use tidelog_core::partition::headers::{ROUTING_KEY, header};
 
 /// The header with the exchange that a record was published to.
 pub const EXCHANGE: &str = "amqp.exchange";

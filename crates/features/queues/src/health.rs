@@ -4,24 +4,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
-use tidelog_types::queue::DropReason;
-use tidelog_core::limits::FEATURE_WARNINGS_MAX;
 use tidelog_core::Core;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::config::AuthorizationMode;
+use tidelog_core::features::Internals;
+use tidelog_core::limits::FEATURE_WARNINGS_MAX;
+use tidelog_types::queue::DropReason;
 
 use crate::QueueRuntime;
 use crate::leader::QueueStatus;
 use crate::rights::{Rights, describe};
-
 
 /// How long a drop or a misplaced record is reported.
 const RECENT: Duration = Duration::from_secs(15 * 60);
 
 /// One line per problem. Dead letters that cannot be written come first, because they may need an
 /// operator.
-pub(crate) fn warnings(core: &Core) -> Vec<String> {
+pub fn warnings(core: &Core) -> Vec<String> {
     let all = core.runtime::<QueueRuntime>().progress.all();
     let lines = all.iter().filter_map(|status| set_aside(status).or_else(|| stuck(status)));
     let lines = lines.chain(all.iter().flat_map(recent));
@@ -82,7 +81,7 @@ fn line(status: &QueueStatus, problem: &str) -> String {
 }
 
 /// One line per route whose user lacks a right. This visits every route, so it runs off the async workers.
-pub(crate) async fn route_warnings(core: &Arc<Core>, cluster: &Cluster) -> Vec<String> {
+pub async fn route_warnings(core: &Arc<Core>, cluster: &Cluster) -> Vec<String> {
     let machine = cluster.machine();
     let state = match core.authorization() {
         AuthorizationMode::Enforce => "is suspended",

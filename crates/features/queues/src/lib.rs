@@ -24,45 +24,52 @@
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
 
-pub mod metrics;
-pub mod peer;
-mod service;
-pub(crate) mod calls;
+pub mod calls;
 mod headers;
-pub(crate) mod health;
+pub mod health;
 pub(crate) mod leader;
+pub mod metrics;
 mod missed;
 mod names;
 mod owners;
-pub(crate) mod reach;
+pub mod peer;
+pub mod reach;
 mod redrive_sources;
 pub(crate) mod relay;
-pub(crate) mod rights;
+pub mod rights;
+mod service;
 
-use std::sync::{Arc, Mutex};
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
 
-use tidelog_core::cluster::Cluster;
-use tidelog_core::{Core, Error};
 use futures_util::future::BoxFuture;
-use tidelog_types::{TopicId, ErrorCode, RaftGroupId};
-use tidelog_types::queue::DropReason;
+use tidelog_core::cluster::Cluster;
 use tidelog_core::counters::Counter;
-use tidelog_core::tasks::Mailboxes;
-pub use tidelog_metadata::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch};
-pub use tidelog_state::queue::{Action, DeadLetterTarget, Overflow, QualifiedName, Queue, QueueId, QueueSettings, SettleOutcome, Start};
 pub use tidelog_core::partition::headers::{ROUTING_KEY, header, set_header, text_header};
+use tidelog_core::tasks::Mailboxes;
+use tidelog_core::{Core, Error};
+pub use tidelog_metadata::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch};
+pub use tidelog_state::queue::{
+    Action, DeadLetterTarget, Overflow, QualifiedName, Queue, QueueId, QueueSettings,
+    SettleOutcome, Start,
+};
+use tidelog_types::queue::DropReason;
+use tidelog_types::{ErrorCode, RaftGroupId, TopicId};
 
-pub use self::service::QueueCalls;
-pub use self::calls::{Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueAccess, QueueHandle, Queues, RedriveLimit, Redriven, Routes, share_groups};
+pub use self::calls::{
+    Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueAccess,
+    QueueHandle, Queues, RedriveLimit, Redriven, Routes, share_groups,
+};
 pub use self::headers::{CC, Death, EXCHANGE, deaths, is_made_up};
+pub(crate) use self::headers::{digest, made_up_id, without_dead_letter_headers};
+pub(crate) use self::names::exchange_resource;
+pub use self::names::{group_name, topic_name};
+pub(crate) use self::owners::OwnerGuard;
 pub use self::redrive_sources::RedriveSources;
 pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};
 pub use self::relay::receive::ReceiveOptions;
-pub(crate) use self::headers::{digest, made_up_id, without_dead_letter_headers};
-pub(crate) use self::names::{exchange_resource, group_name, topic_name};
-pub(crate) use self::owners::OwnerGuard;
+pub use self::service::QueueCalls;
 
 /// Runs when a redrive has written records to a queue's topic, before it acks their dead letters.
 pub type AfterRedrive = for<'a> fn(&'a Arc<Core>, &'a Arc<Cluster>, TopicId) -> BoxFuture<'a, ()>;
@@ -77,7 +84,7 @@ pub struct QueueRuntime {
     publishers: Mailboxes<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
     /// The connections that may own exclusive queues.
     owners: Mutex<BTreeSet<u64>>,
-    pub(crate) progress: leader::ProgressBoard,
+    pub progress: leader::ProgressBoard,
     pub(crate) share_members: share_groups::Members,
     pub(crate) delivered: Counter,
     pub(crate) acked: Counter,
@@ -105,7 +112,10 @@ impl QueueRuntime {
 /// The background tasks of one broker.
 #[must_use]
 pub fn tasks(core: &Arc<Core>, cluster: &Arc<Cluster>) -> Vec<BoxFuture<'static, ()>> {
-    vec![Box::pin(leader::supervise(Arc::clone(core), Arc::clone(cluster))), Box::pin(owners::delete_orphans(Arc::clone(core), Arc::clone(cluster)))]
+    vec![
+        Box::pin(leader::supervise(Arc::clone(core), Arc::clone(cluster))),
+        Box::pin(owners::delete_orphans(Arc::clone(core), Arc::clone(cluster))),
+    ]
 }
 
 /// The error for an operation on a queue that existed when the caller looked it up.

@@ -1,10 +1,10 @@
 //! The queues of the partitions that this broker leads, and its queue clients.
 
 use tidelog_core::features::Internals;
-use tidelog_proto::v1::QueuePartition;
-use tidelog_types::queue::DropReason;
 use tidelog_core::metrics::Page;
 use tidelog_core::{Core, Limit, limits};
+use tidelog_proto::v1::QueuePartition;
+use tidelog_types::queue::DropReason;
 
 use crate::QueueRuntime;
 

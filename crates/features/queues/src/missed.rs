@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use tidelog_types::sync::MutexExt;
-use tokio::time::Instant;
 use tidelog_core::counters::Counter;
 use tidelog_core::limits;
+use tidelog_types::sync::MutexExt;
+use tokio::time::Instant;
 
 use crate::{Queue, QueueId};
 

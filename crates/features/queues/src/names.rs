@@ -10,7 +10,7 @@ const PLAIN_BYTES_MAX: usize = 240;
 
 /// The name of the topic that a new queue gets. A name that is not a valid topic name, or is in
 /// another namespace, keeps a readable prefix for ACLs and gets a hash.
-pub(crate) fn topic_name(name: &QualifiedName) -> String {
+pub fn topic_name(name: &QualifiedName) -> String {
     let QualifiedName { namespace, name, .. } = name;
     let is_plain = name.len() <= PLAIN_BYTES_MAX && !name.starts_with("__");
     if namespace.is_empty() && is_plain && TopicName::new(name).is_ok() {
@@ -28,7 +28,7 @@ pub(crate) fn topic_name(name: &QualifiedName) -> String {
 }
 
 /// The group that ACLs name for a queue.
-pub(crate) fn group_name(name: &QualifiedName) -> GroupName {
+pub fn group_name(name: &QualifiedName) -> GroupName {
     GroupName::new(&format!("queue.{}", topic_name(name))).expect("a topic name is a valid id")
 }
 

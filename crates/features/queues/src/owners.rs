@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_core::cluster::Cluster;
 use tidelog_core::features::Internals;
+use tidelog_core::{Core, limits};
 use tidelog_metadata::{Command, QueueChange};
 use tidelog_state::queue::Owner;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
-use tidelog_core::cluster::Cluster;
-use tidelog_core::{Core, limits};
 
-use crate::{QueueRuntime, Queue};
+use crate::{Queue, QueueRuntime};
 
 /// How often a broker looks for exclusive queues whose connection has ended.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);

@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 
-use tonic::service::Routes;
+use tidelog_core::Core;
+use tidelog_core::limits::MESSAGE_BYTES_MAX;
 use tidelog_proto::v1::queue_peer_service_server::{QueuePeerService, QueuePeerServiceServer};
 use tidelog_proto::v1::{DispatchRequest, DispatchResponse};
+use tonic::service::Routes;
 use tonic::{Request, Response, Status};
-use tidelog_core::limits::MESSAGE_BYTES_MAX;
-use tidelog_core::Core;
 
 use crate::leader::execute;
 
 /// Adds the service. It authorizes nothing, so serve it on the internal listener alone.
 pub fn add_service(core: &Arc<Core>, routes: Routes) -> Routes {
-    let service = QueuePeerServiceServer::new(QueuePeer(Arc::clone(core))).max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let service = QueuePeerServiceServer::new(QueuePeer(Arc::clone(core)))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
     routes.add_service(service)
 }
 

@@ -10,7 +10,7 @@ use crate::rights::named_queue;
 use crate::{DeadLetterTarget, Destination, QualifiedName, Queue};
 
 /// The topics that a queue's dead letters can reach, except those of exclusive queues.
-pub(crate) fn dead_letter_topics(machine: &Machine, from: &Queue) -> BTreeSet<TopicId> {
+pub fn dead_letter_topics(machine: &Machine, from: &Queue) -> BTreeSet<TopicId> {
     let target = &from.settings.dead_letter;
     let queues = match (named_queue(target), target) {
         (Some(name), _) => Vec::from_iter(machine.queues().named(&from.name.sibling(name))),
@@ -23,10 +23,7 @@ pub(crate) fn dead_letter_topics(machine: &Machine, from: &Queue) -> BTreeSet<To
 }
 
 /// The queues that the exchange `first` leads to.
-pub(crate) fn queues_behind<'a>(
-    tables: &'a QueueTables,
-    first: &QualifiedName,
-) -> Vec<&'a Arc<Queue>> {
+pub fn queues_behind<'a>(tables: &'a QueueTables, first: &QualifiedName) -> Vec<&'a Arc<Queue>> {
     let mut queues = Vec::new();
     let mut exchanges = vec![first.name.to_string()];
     let mut seen = BTreeSet::new();

@@ -4,9 +4,9 @@
 //! SQS, it is checked when a queue gets its dead-letter queue, so earlier sources stay.
 
 use serde::Deserialize;
+use tidelog_core::Error;
 use tidelog_metadata::Machine;
 use tidelog_types::ErrorCode;
-use tidelog_core::Error;
 
 use crate::{DeadLetterTarget, QualifiedName};
 

@@ -6,32 +6,32 @@
 
 use std::sync::Arc;
 
-use tidelog_metadata::{Machine, RouteRef, SecurityTables};
-use tidelog_state::queue::Delegator;
-use tidelog_types::user::{ANONYMOUS_USER, validate_user_name};
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::config::{AuthorizationMode, CertificatePrincipal, SecurityConfig};
 use tidelog_core::security::policy::{Action, Subject, decide, is_admin};
 use tidelog_core::{Core, Error};
+use tidelog_metadata::{Machine, RouteRef, SecurityTables};
+use tidelog_state::queue::Delegator;
+use tidelog_types::user::{ANONYMOUS_USER, validate_user_name};
 
 use crate::{DeadLetterTarget, Destination, QualifiedName, exchange_resource, topic_name};
 
 /// The users and ACLs by which routes are judged.
-pub(crate) struct Rights<'a> {
-    pub(crate) config: &'a SecurityConfig,
-    pub(crate) tables: Arc<SecurityTables>,
+pub struct Rights<'a> {
+    pub config: &'a SecurityConfig,
+    pub tables: Arc<SecurityTables>,
 }
 
 /// The topics that ACLs name for the two ends of a route.
 #[derive(Debug)]
-pub(crate) struct Ends {
+pub struct Ends {
     pub(crate) source: String,
     pub(crate) destination: String,
 }
 
 impl<'a> Rights<'a> {
     /// The rights in `machine`, or `None` without access control.
-    pub(crate) fn of(core: &'a Core, machine: &Machine) -> Option<Self> {
+    pub fn of(core: &'a Core, machine: &Machine) -> Option<Self> {
         (core.authorization() != AuthorizationMode::Off)
             .then(|| Self { config: &core.config.security, tables: Arc::clone(machine.security()) })
     }
@@ -45,12 +45,12 @@ impl<'a> Rights<'a> {
     }
 
     /// What the user of a route lacks, if anything.
-    pub(crate) fn problem(&self, machine: &Machine, route: RouteRef<'_>) -> Option<String> {
+    pub fn problem(&self, machine: &Machine, route: RouteRef<'_>) -> Option<String> {
         self.problem_of(route.user()?, &Ends::of(machine, route)?)
     }
 
     /// What `user` lacks for a route between `ends`, if anything.
-    pub(crate) fn problem_of(&self, user: &Delegator, ends: &Ends) -> Option<String> {
+    pub fn problem_of(&self, user: &Delegator, ends: &Ends) -> Option<String> {
         if !self.exists(&user.user) {
             return Some(format!("user {:?} does not exist", user.user));
         }
@@ -62,7 +62,7 @@ impl<'a> Rights<'a> {
         Some(format!("not authorized: User:{} needs {missing}", user.user))
     }
 
-    pub(crate) fn allows(&self, user: &Delegator, action: Action<'_>) -> bool {
+    pub fn allows(&self, user: &Delegator, action: Action<'_>) -> bool {
         let principal = &["User:", &user.user].concat();
         let is_admin = is_admin(self.config, principal, &user.groups);
         let subject = Subject { principal, groups: &user.groups, host: user.host, is_admin };
@@ -82,7 +82,7 @@ impl<'a> Rights<'a> {
 
 impl Ends {
     /// Returns `None` if the route leads nowhere, or its queue was deleted.
-    pub(crate) fn of(machine: &Machine, route: RouteRef<'_>) -> Option<Self> {
+    pub fn of(machine: &Machine, route: RouteRef<'_>) -> Option<Self> {
         let topic = |id| Some(machine.topic(id)?.name.to_string());
         match route {
             RouteRef::DeadLetters(queue) => {
@@ -123,7 +123,7 @@ impl Ends {
 }
 
 /// The one queue that gets all dead letters, if the target names it.
-pub(crate) fn named_queue(target: &DeadLetterTarget) -> Option<&str> {
+pub fn named_queue(target: &DeadLetterTarget) -> Option<&str> {
     match target {
         DeadLetterTarget::Queue(name) => Some(name),
         DeadLetterTarget::Exchange(exchange, key) if exchange.is_empty() => key.as_deref(),
@@ -132,7 +132,7 @@ pub(crate) fn named_queue(target: &DeadLetterTarget) -> Option<&str> {
 }
 
 /// A route in words.
-pub(crate) fn describe(machine: &Machine, route: RouteRef<'_>) -> String {
+pub fn describe(machine: &Machine, route: RouteRef<'_>) -> String {
     let source = route.source();
     match route {
         RouteRef::DeadLetters(_) => format!("the dead-letter route of queue {source}"),

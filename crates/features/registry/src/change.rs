@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
 
+use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::cluster::rejected;
 use tidelog_core::features::Internals;
+use tidelog_core::security::audit::changes::Change;
+use tidelog_core::{Error, limits};
 use tidelog_metadata::{Command, SchemaChange, SchemaTables, Setting};
 use tidelog_types::ErrorCode;
 use tidelog_types::schema::RegistryMode;
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
-use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::cluster::rejected;
-use tidelog_core::security::audit::changes::Change;
-use tidelog_core::{Error, limits};
 
 use crate::error::version_not_found;
 use crate::read::existing_versions;

@@ -1,7 +1,7 @@
 //! The registry's errors, which carry the distinctions that Confluent's clients rely on.
 
-use tidelog_types::ErrorCode;
 use tidelog_core::Error;
+use tidelog_types::ErrorCode;
 
 /// Why the registry refused a request. Each value is the error code of Confluent's REST API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

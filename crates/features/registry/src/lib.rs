@@ -19,7 +19,6 @@
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
 
-mod service;
 mod change;
 mod error;
 pub(crate) mod native;
@@ -27,24 +26,25 @@ mod parsed;
 mod read;
 mod register;
 mod rules;
-pub(crate) mod validation;
+mod service;
+pub mod validation;
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
-use tidelog_metadata::SchemaTables;
-use tidelog_types::schema::{SUBJECT_BYTES_MAX, SchemaId};
 use tidelog_core::Session;
 use tidelog_core::auth::{Operation, Resource};
-pub use tidelog_schema::{DiffLine, Schema, diff};
+use tidelog_core::features::Internals;
+use tidelog_metadata::SchemaTables;
 pub use tidelog_metadata::{Setting, StoredReference, StoredSchema, SubjectSettings};
+pub use tidelog_schema::{DiffLine, Schema, diff};
+use tidelog_types::schema::{SUBJECT_BYTES_MAX, SchemaId};
 
-pub use self::service::RegistryCalls;
 pub use self::error::{Problem, RegistryError};
+pub use self::parsed::ParsedSchemas;
 pub use self::read::Deleted;
 pub use self::register::Import;
 pub use self::rules::has_no_rules;
-pub(crate) use self::parsed::ParsedSchemas;
+pub use self::service::RegistryCalls;
 
 type Response<'a, T> = futures_util::future::BoxFuture<'a, Result<T, RegistryError>>;
 
@@ -119,7 +119,7 @@ impl<'a> Registry<'a> {
 }
 
 /// The topic whose ACLs govern a subject.
-pub(crate) fn resource(subject: &str) -> Resource<'_> {
+pub fn resource(subject: &str) -> Resource<'_> {
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
     Resource::Topic(topic.filter(|topic| !topic.is_empty()).unwrap_or(subject))
 }

@@ -2,11 +2,11 @@
 
 use std::str::FromStr;
 
+use tidelog_core::{Error, Session, invalid};
 use tidelog_proto::v1;
 use tidelog_types::schema::{RegistryMode, SchemaId, UnknownWord};
-use tidelog_core::{Error, Session, invalid};
 
-use crate::{Registry, Deleted, Import, Problem, Setting, parsed};
+use crate::{Deleted, Import, Problem, Registry, Setting, parsed};
 
 const SUBJECTS_PER_PAGE: usize = 1_000;
 
@@ -97,7 +97,8 @@ pub(crate) async fn delete(
     request: v1::DeleteSubjectRequest,
 ) -> Result<v1::DeleteSubjectResponse, Error> {
     let number = Some(request.version).filter(|it| *it > 0);
-    let versions = Registry::of(session).delete(&request.subject, number, request.permanent).await?;
+    let versions =
+        Registry::of(session).delete(&request.subject, number, request.permanent).await?;
     Ok(v1::DeleteSubjectResponse { versions })
 }
 

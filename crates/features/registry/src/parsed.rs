@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use tidelog_core::features::Internals;
 use ring::digest::{Context, SHA256};
-use tidelog_schema::{Dependency, Schema};
+use tidelog_core::features::Internals;
+use tidelog_core::request::task_failed;
+use tidelog_core::{Core, limits};
 use tidelog_metadata::{SchemaTables, StoredReference, StoredSchema};
+use tidelog_schema::{Dependency, Schema};
 use tidelog_types::schema::{SchemaFormat, SchemaId};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Semaphore;
-use tidelog_core::request::task_failed;
-use tidelog_core::{Core, limits};
 
 use crate::{Problem, RegistryError};
 
 /// The schemas that a broker has parsed.
 #[derive(Debug)]
-pub(crate) struct ParsedSchemas {
+pub struct ParsedSchemas {
     cache: Mutex<Cache>,
     /// The registry's calls take turns, so that they occupy only one of the blocking threads.
     slot: Arc<Semaphore>,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
-use tidelog_schema::{Encoder, Schema};
-use tidelog_metadata::{SchemaTables, StoredSchema, SubjectSettings};
-use tidelog_types::schema::{Compatibility, RecordPart, RegistryMode, SchemaId};
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::security::call_limits::Class;
+use tidelog_metadata::{SchemaTables, StoredSchema, SubjectSettings};
+use tidelog_schema::{Encoder, Schema};
+use tidelog_types::schema::{Compatibility, RecordPart, RegistryMode, SchemaId};
 
 use crate::error::{subject_not_found, version_not_found};
 use crate::{Problem, Registry, RegistryError, Response, Version, parsed};
@@ -176,7 +176,8 @@ impl Registry<'_> {
             let dependencies = parsed::dependencies(&*self.tables()?, &schema.references)?;
             let context = format!("cannot encode the JSON for subject {subject:?}");
             parsed::run(&self.session.core, move |_| {
-                let refuse = |cause: String| tidelog_core::request::invalid(format!("{context}: {cause}"));
+                let refuse =
+                    |cause: String| tidelog_core::request::invalid(format!("{context}: {cause}"));
                 let encoder =
                     Encoder::new(schema.format, &schema.text, &dependencies, message.as_deref())
                         .map_err(|err| refuse(err.to_string()))?;

@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
-use tidelog_proto::v1;
-use tidelog_schema::Schema;
-use tidelog_metadata::{SCHEMA_NUMBER_MAX, SchemaChange, SchemaTables, StoredReference, StoredSchema};
-use tidelog_types::FeatureLevel;
-use tidelog_types::schema::{RegistryMode, SCHEMA_BYTES_MAX, SchemaFormat, SchemaId};
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::cluster::rejected;
+use tidelog_core::features::Internals;
 use tidelog_core::limits;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::security::call_limits::Class;
+use tidelog_metadata::{
+    SCHEMA_NUMBER_MAX, SchemaChange, SchemaTables, StoredReference, StoredSchema,
+};
+use tidelog_proto::v1;
+use tidelog_schema::Schema;
+use tidelog_types::FeatureLevel;
+use tidelog_types::schema::{RegistryMode, SCHEMA_BYTES_MAX, SchemaFormat, SchemaId};
 
 use crate::change::{Outcome, check_writable};
 use crate::read::{existing_versions, version, versions};
@@ -177,7 +179,7 @@ impl Registry<'_> {
     }
 
     /// For a mirror: adds a version with its id and number in any mode, unless it is there.
-    pub(crate) async fn copy(
+    pub async fn copy(
         &self,
         subject: &str,
         schema: &v1::Schema,
@@ -191,7 +193,7 @@ impl Registry<'_> {
     }
 
     /// Whether [`Registry::copy`] has nothing to do.
-    pub(crate) async fn has_copy(
+    pub async fn has_copy(
         &self,
         subject: &str,
         schema: &v1::Schema,

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidelog_core::features::{Internals, Validation};
 use bytes::Bytes;
-use tidelog_schema::Schema;
+use tidelog_core::features::{Internals, Validation};
+use tidelog_core::partition::{AppendError, RecordError, decompress, invalid_batch};
+use tidelog_core::{Error, limits};
 use tidelog_metadata::{ContentRules, SchemaTables, SchemaValidation};
+use tidelog_schema::Schema;
 use tidelog_types::batch::{self, BatchError, Record};
 use tidelog_types::event::Envelope;
 use tidelog_types::schema::SchemaId;
 use tidelog_types::{ErrorCode, TopicName};
 use tokio::time::timeout_at;
-use tidelog_core::partition::{AppendError, RecordError, decompress, invalid_batch};
-use tidelog_core::{Error, limits};
 
 use crate::ParsedSchemas;
 
@@ -37,12 +37,16 @@ struct Part<'a> {
 
 /// Checks the records of a batch whose framing is valid, on a blocking thread. One bad record refuses
 /// the batch, and the error names the bad records.
-pub async fn check(Validation { core, cluster, topic, rules, batch, deadline }: Validation<'_>) -> Result<(), AppendError> {
+pub async fn check(
+    Validation { core, cluster, topic, rules, batch, deadline }: Validation<'_>,
+) -> Result<(), AppendError> {
     let attempts = async {
         let mut is_fresh = false;
         loop {
-            let (tables, cache) =
-                (Arc::clone(cluster.machine().schemas()), Arc::clone(core.runtime::<Arc<ParsedSchemas>>()));
+            let (tables, cache) = (
+                Arc::clone(cluster.machine().schemas()),
+                Arc::clone(core.runtime::<Arc<ParsedSchemas>>()),
+            );
             let (name, batch) = (topic.clone(), batch.clone());
             let work =
                 move |bytes_max| check_batch(&batch, bytes_max, &name, rules, &tables, &cache);

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use tidelog_core::Error;
+use tidelog_core::partition::LogReader;
+use tidelog_metadata::TierMode;
 use tidelog_proto::v1::RecoverBlockRequest;
 use tidelog_raft::Role;
 use tidelog_remote::{Access, BLOCK_BYTES, Block};
 use tidelog_state::archive::Damage;
-use tidelog_metadata::TierMode;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{BrokerId, ErrorCode, Offset};
-use tidelog_core::Error;
-use tidelog_core::partition::LogReader;
 
 use crate::worker::Worker;
 use crate::{StoreError, failed, status};

@@ -8,22 +8,22 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tidelog_core::cluster::CATCH_UP_TIMEOUT;
+use tidelog_core::features::Internals;
+use tidelog_metadata::{Claims, Custody, TieringChange};
 use tidelog_remote::Folder;
 use tidelog_state::archive::ObjectId;
-use tidelog_metadata::{Claims, Custody, TieringChange};
 use tidelog_types::Term;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::{error, info};
-use tidelog_core::cluster::CATCH_UP_TIMEOUT;
 
-use crate::{TieringRuntime, StoreError, call_failed, failed};
 use crate::schedule::Task;
 use crate::store::Context;
+use crate::{StoreError, TieringRuntime, call_failed, failed};
 
 const TICK: Duration = Duration::from_secs(1);
 

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tidelog_core::Core;
+use tidelog_core::cluster::Cluster;
 use tidelog_core::features::Internals;
-use tidelog_remote::{Folder, ObjectKind};
 use tidelog_metadata::{DeletedTopic, Machine, TieringChange};
+use tidelog_remote::{Folder, ObjectKind};
 use tidelog_state::partition::CLOCK_STEP_MS_MAX;
 use tidelog_types::{PartitionId, Timestamp, TopicId};
 use tokio::time::{Instant, sleep};
 use tracing::info;
-use tidelog_core::Core;
-use tidelog_core::cluster::Cluster;
 
-use crate::{TieringRuntime, StoreError, snapshots};
 use crate::custody::Intent;
 use crate::restore::archived::Archived;
 use crate::store::{Context, propose};
+use crate::{StoreError, TieringRuntime, snapshots};
 
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// How many deletions share one check of the store.
@@ -76,7 +76,10 @@ pub(crate) async fn purge(cx: &Context) {
             }
             Ok(())
         };
-        cx.core.runtime::<TieringRuntime>().problems.record("deletion of deleted topics", pass.await);
+        cx.core
+            .runtime::<TieringRuntime>()
+            .problems
+            .record("deletion of deleted topics", pass.await);
     }
 }
 

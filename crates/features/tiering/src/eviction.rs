@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use tidelog_state::archive::{Archive, Row};
 use tidelog_metadata::{TierMode, TierPolicy};
+use tidelog_state::archive::{Archive, Row};
 use tidelog_types::{Offset, canary};
 use tokio::time::Instant;
 

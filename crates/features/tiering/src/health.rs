@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use tidelog_core::Core;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::cluster::hosted::Replica;
 use tidelog_core::features::Internals;
-use tidelog_raft::Partition;
+use tidelog_core::limits::FEATURE_WARNINGS_MAX;
 use tidelog_metadata::{Machine, TierMode};
+use tidelog_raft::Partition;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{FeatureLevel, Offset, RaftGroupId};
 use tokio::time::Instant;
 use tracing::field::display;
 use tracing::{error, info, warn};
-use tidelog_core::limits::FEATURE_WARNINGS_MAX;
-use tidelog_core::Core;
-use tidelog_core::cluster::Cluster;
-use tidelog_core::cluster::hosted::Replica;
 
-use crate::{TieringRuntime, StoreError};
 use crate::integrity::damage_in;
 use crate::supervisor::is_tiered;
+use crate::{StoreError, TieringRuntime};
 
 /// The most topics that a warning names.
 const NAMES_MAX: usize = 100;
@@ -69,7 +69,7 @@ impl Problems {
 }
 
 /// This broker's lines for `cluster health`.
-pub(crate) fn warnings(core: &Core, cluster: &Cluster) -> Vec<String> {
+pub fn warnings(core: &Core, cluster: &Cluster) -> Vec<String> {
     let lines = problems(core, cluster);
     let forecast = time_until_full(core, cluster).filter(|_| !lines.is_empty());
     let forecast =
@@ -168,7 +168,7 @@ pub(crate) fn track_outage(core: &Core, cluster: &Cluster) {
 }
 
 /// Names the topics whose stored configs start to apply when the feature level rises to `level`.
-pub(crate) fn upgrade_warning(machine: &Machine, level: FeatureLevel) -> Option<String> {
+pub fn upgrade_warning(machine: &Machine, level: FeatureLevel) -> Option<String> {
     let tiered =
         machine.live_topics().filter(|topic| machine.configured_policy(topic).mode == TierMode::On);
     let mut names = Vec::from_iter(tiered.map(|topic| topic.name.to_string()));
@@ -189,8 +189,11 @@ pub(crate) fn upgrade_warning(machine: &Machine, level: FeatureLevel) -> Option<
 
 /// In minutes, if the free space has shrunk since the problems began.
 fn time_until_full(core: &Core, cluster: &Cluster) -> Option<f64> {
-    let (since, before) =
-        core.runtime::<TieringRuntime>().outage.locked().filter(|(since, _)| since.elapsed() >= TREND_TIME_MIN)?;
+    let (since, before) = core
+        .runtime::<TieringRuntime>()
+        .outage
+        .locked()
+        .filter(|(since, _)| since.elapsed() >= TREND_TIME_MIN)?;
     let free = cluster.node.free_bytes().filter(|free| *free < before)?;
     let usable = free.saturating_sub(core.config.storage.free_min.0);
     Some(since.elapsed().as_secs_f64() / 60.0 * usable as f64 / (before - free) as f64)

@@ -24,10 +24,10 @@ use tidelog_types::{BrokerId, Offset};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::{TieringRuntime, StoreError, failed};
 use crate::custody::Intent;
 use crate::store::damage;
 use crate::worker::Worker;
+use crate::{StoreError, TieringRuntime, failed};
 
 /// How long the result of a download counts.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(60);

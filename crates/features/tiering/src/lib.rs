@@ -34,27 +34,27 @@
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
 
-pub mod metrics;
-pub mod peer;
-mod service;
 pub(crate) mod calls;
 mod copies;
 mod custody;
 mod deleted;
-mod upload_order;
 mod eviction;
-pub(crate) mod health;
+pub mod health;
 mod integrity;
 mod leader;
 mod listing;
+pub mod metrics;
+pub mod peer;
 pub(crate) mod peers;
 mod points;
 pub(crate) mod restore;
 pub(crate) mod schedule;
+mod service;
 mod snapshots;
 pub(crate) mod status;
 mod store;
 mod supervisor;
+mod upload_order;
 mod verification;
 mod worker;
 
@@ -63,27 +63,26 @@ use std::fmt::Display;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
-use tidelog_core::cluster::Cluster;
-use tidelog_core::Core;
 use futures_util::future::BoxFuture;
+use tidelog_core::Core;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::config::RemoteConfig;
 use tidelog_remote::Error as StoreError;
 use tidelog_types::RaftGroupId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use tidelog_core::config::RemoteConfig;
 
-pub use self::service::TieringCalls;
-pub use self::store::probe_remote;
-pub(crate) use crate::upload_order::upload_redriven;
-pub(crate) use self::store::open_bucket;
 use self::health::Problems;
+pub use self::service::TieringCalls;
+pub use self::store::{open_bucket, probe_remote};
+pub use crate::upload_order::upload_redriven;
 
 /// The most verifications that a broker's followers ask of their leaders at once.
 const LEADER_CALLS_MAX: usize = 16;
 
 /// What a broker's tasks for tiered storage share.
 #[derive(Debug)]
-pub(crate) struct TieringRuntime {
+pub struct TieringRuntime {
     /// One permit for each data object that is in memory.
     objects: Semaphore,
     /// Limits the verifications before evictions to half of `objects`, so that uploads don't queue behind them.

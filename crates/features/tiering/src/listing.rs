@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tidelog_core::partition::epoch_end;
 use tidelog_raft::Partition;
 use tidelog_remote::{Folder, ObjectKind};
 use tidelog_state::archive::{ObjectId, Origin, Row};
 use tidelog_state::partition::WriteState;
 use tidelog_types::{Offset, Term};
-use tidelog_core::partition::epoch_end;
 
 use crate::store::{Context, concurrently};
 use crate::{StoreError, call_failed};
@@ -115,8 +115,8 @@ pub(crate) async fn referenced(
 
 #[cfg(test)]
 mod tests {
-    use tidelog_state::archive::{Extent, RowKind};
     use tidelog_state::ClusterId;
+    use tidelog_state::archive::{Extent, RowKind};
     use tidelog_types::TopicId;
 
     use super::*;

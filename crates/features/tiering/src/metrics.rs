@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use tidelog_remote::{Counters, Request};
-use tidelog_core::metrics::Page;
-use tidelog_core::cluster::Cluster;
 use tidelog_core::Core;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::metrics::Page;
+use tidelog_remote::{Counters, Request};
 
 use crate::{health, status};
 
@@ -32,10 +32,7 @@ pub fn show(page: &mut Page, core: &Core, cluster: &Cluster) {
     let overdue = led.iter().filter(|(policy, _)| !policy.is_paused).map(|(policy, partition)| {
         partition.lag_ms.saturating_sub(policy.upload_interval.as_millis() as u64)
     });
-    page.one(
-        &REMOTE_BYTES,
-        led.iter().map(|(_, partition)| partition.remote_bytes).sum::<u64>(),
-    );
+    page.one(&REMOTE_BYTES, led.iter().map(|(_, partition)| partition.remote_bytes).sum::<u64>());
     page.one(
         &REMOTE_PENDING_BYTES,
         led.iter().map(|(_, partition)| partition.pending_bytes).sum::<u64>(),

@@ -3,18 +3,23 @@
 use std::sync::Arc;
 
 use tidelog_core::features::Internals;
-use tonic::service::Routes;
-use tidelog_proto::v1::remote_peer_service_server::{RemotePeerService, RemotePeerServiceServer};
-use tidelog_proto::v1::{RecoverBlockRequest, RecoverBlockResponse, ReportDamageRequest, ReportDamageResponse, ReportRemoteRequest, ReportRemoteResponse, RestoreOffsetsRequest, RestoreOffsetsResponse, VerifyObjectRequest, VerifyObjectResponse};
-use tonic::{Request, Response, Status};
 use tidelog_core::limits::MESSAGE_BYTES_MAX;
 use tidelog_core::{Core, invalid};
+use tidelog_proto::v1::remote_peer_service_server::{RemotePeerService, RemotePeerServiceServer};
+use tidelog_proto::v1::{
+    RecoverBlockRequest, RecoverBlockResponse, ReportDamageRequest, ReportDamageResponse,
+    ReportRemoteRequest, ReportRemoteResponse, RestoreOffsetsRequest, RestoreOffsetsResponse,
+    VerifyObjectRequest, VerifyObjectResponse,
+};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
 
 use crate::{peers, restore, schedule, status};
 
 /// Adds the service. It authorizes nothing, so serve it on the internal listener alone.
 pub fn add_service(core: &Arc<Core>, routes: Routes) -> Routes {
-    let service = RemotePeerServiceServer::new(RemotePeer(Arc::clone(core))).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let service = RemotePeerServiceServer::new(RemotePeer(Arc::clone(core)))
+        .max_decoding_message_size(MESSAGE_BYTES_MAX);
     routes.add_service(service)
 }
 

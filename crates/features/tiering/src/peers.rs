@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_core::features::Internals;
-use tidelog_proto::v1::{RecoverBlockRequest, RecoverBlockResponse, ReportDamageRequest, ReportDamageResponse, VerifyObjectRequest, VerifyObjectResponse};
-use tidelog_state::archive::{Damage, Row};
-use tidelog_types::{Offset, PartitionId, RaftGroupId};
 use tidelog_core::partition::led_partition;
 use tidelog_core::{Core, Error, invalid};
+use tidelog_proto::v1::{
+    RecoverBlockRequest, RecoverBlockResponse, ReportDamageRequest, ReportDamageResponse,
+    VerifyObjectRequest, VerifyObjectResponse,
+};
+use tidelog_state::archive::{Damage, Row};
+use tidelog_types::{Offset, PartitionId, RaftGroupId};
 
 use crate::calls::{ask_leader, busy, store_failed};
 use crate::leader::Job;

@@ -3,20 +3,20 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tidelog_core::cluster::hosted::can_serve;
 use tidelog_core::features::Internals;
+use tidelog_metadata::TierMode;
 use tidelog_proto::v1::RemotePartition;
 use tidelog_remote::Folder;
 use tidelog_state::archive::{RecoveryPoint, RecoveryPoints};
-use tidelog_metadata::TierMode;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, Timestamp};
 use tokio::time::Instant;
-use tidelog_core::cluster::hosted::can_serve;
 
-use crate::{TieringRuntime, StoreError, status};
 use crate::custody::Intent;
 use crate::schedule::{Task, Turn};
 use crate::snapshots::{self, Series};
 use crate::store::{Context, damage};
+use crate::{StoreError, TieringRuntime, status};
 
 const TICK: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);

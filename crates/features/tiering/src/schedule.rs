@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::future::{join, join_all};
+use tidelog_core::Core;
+use tidelog_core::features::Internals;
 use tidelog_proto::v1::ReportRemoteRequest;
 use tidelog_types::BrokerId;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
-use tidelog_core::Core;
 
-use crate::{TieringRuntime, StoreError, failed};
 use crate::store::Context;
+use crate::{StoreError, TieringRuntime, failed};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

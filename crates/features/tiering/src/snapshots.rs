@@ -7,21 +7,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tidelog_core::cluster::hosted::can_serve;
+use tidelog_core::coordinator::LocalCoordinator;
 use tidelog_core::features::Internals;
+use tidelog_metadata::Machine;
 use tidelog_raft::CommandError;
 use tidelog_remote::Folder;
 use tidelog_state::DecodeError;
 use tidelog_state::archive::ObjectId;
-use tidelog_metadata::Machine;
 use tidelog_types::{LogPosition, Term, Timestamp};
 use tokio::time::Instant;
-use tidelog_core::cluster::hosted::can_serve;
-use tidelog_core::coordinator::LocalCoordinator;
 
-use crate::{TieringRuntime, StoreError, failed};
 use crate::custody::Intent;
 use crate::schedule::{Task, Turn};
 use crate::store::{Context, damage};
+use crate::{StoreError, TieringRuntime, failed};
 
 const METADATA_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -3,21 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use prost::Message;
-use tidelog_proto::v1::{RemotePartition, RemoteReplica, ReportRemoteRequest, ReportRemoteResponse};
-use tidelog_raft::Partition;
-use tidelog_metadata::{Machine, TierPolicy};
-use tidelog_types::sync::MutexExt;
-use tidelog_types::{BrokerId, LogIndex, PartitionId, RaftGroupId, TopicId};
 use tidelog_core::Core;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::cluster::hosted::can_serve;
+use tidelog_core::features::Internals;
+use tidelog_metadata::{Machine, TierPolicy};
+use tidelog_proto::v1::{
+    RemotePartition, RemoteReplica, ReportRemoteRequest, ReportRemoteResponse,
+};
+use tidelog_raft::Partition;
+use tidelog_types::sync::MutexExt;
+use tidelog_types::{BrokerId, LogIndex, PartitionId, RaftGroupId, TopicId};
 
-use crate::{TieringRuntime, health};
 use crate::supervisor::is_tiered;
+use crate::{TieringRuntime, health};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -124,7 +126,10 @@ pub(crate) fn local(core: &Core, cluster: &Cluster, topics: &[TopicId]) -> Repor
             revision,
         })
     });
-    ReportRemoteResponse { replicas: replicas.collect(), problems: core.runtime::<TieringRuntime>().problems.all() }
+    ReportRemoteResponse {
+        replicas: replicas.collect(),
+        problems: core.runtime::<TieringRuntime>().problems.all(),
+    }
 }
 
 /// The tiered partitions that this broker leads.
@@ -151,8 +156,12 @@ fn of_replica(core: &Core, machine: &Machine, partition: &Partition) -> RemotePa
     let writes = partition.write_state();
     let archive = partition.archive();
     let end = archive.extent.end.max(progress.log_start);
-    let oldest =
-        core.runtime::<TieringRuntime>().workers.locked().get(&group).and_then(|worker| *worker.oldest.locked());
+    let oldest = core
+        .runtime::<TieringRuntime>()
+        .workers
+        .locked()
+        .get(&group)
+        .and_then(|worker| *worker.oldest.locked());
     let is_filled =
         machine.mirrors().mode(group.topic).is_some_and(|mode| writes.revision >= mode.revision)
             && progress.high_watermark >= writes.settled_at;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use tidelog_remote::{Bucket, CloudStore, Folder, RehearsalStore};
-use tidelog_state::archive::ObjectId;
-use tidelog_state::ClusterId;
-use tidelog_metadata::{Command, TieringChange};
-use tidelog_types::{Term, TopicId};
-use tokio::time::Instant;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::{Config, Core};
+use tidelog_metadata::{Command, TieringChange};
+use tidelog_remote::{Bucket, CloudStore, Folder, RehearsalStore};
+use tidelog_state::ClusterId;
+use tidelog_state::archive::ObjectId;
+use tidelog_types::{Term, TopicId};
+use tokio::time::Instant;
 
 use crate::custody::Intent;
 use crate::{StoreError, call_failed, failed};
@@ -31,7 +31,7 @@ pub(crate) struct Context {
 }
 
 /// Prepares the configured store, without using it.
-pub(crate) fn open_bucket(core: &Core, cluster_id: &str) -> io::Result<Option<Arc<Bucket>>> {
+pub fn open_bucket(core: &Core, cluster_id: &str) -> io::Result<Option<Arc<Bucket>>> {
     let Some(config) = core.config.remote.cloud() else { return Ok(None) };
     let mut store = match core.env.network.object_store() {
         Some(store) => store,
@@ -115,7 +115,10 @@ impl Context {
     }
 }
 
-pub(crate) async fn propose(cluster: &Cluster, change: TieringChange) -> Result<(), tidelog_core::Error> {
+pub(crate) async fn propose(
+    cluster: &Cluster,
+    change: TieringChange,
+) -> Result<(), tidelog_core::Error> {
     cluster
         .propose(&Command::ChangeTiering { change }, Instant::now() + PROPOSAL_TIMEOUT)
         .await

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
-use tidelog_metadata::Machine;
-use tidelog_types::RaftGroupId;
-use tidelog_types::sync::MutexExt;
 use tidelog_core::Core;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::cluster::hosted::Replica;
+use tidelog_core::features::Internals;
 use tidelog_core::tasks::{Handle, Tasks};
+use tidelog_metadata::Machine;
+use tidelog_types::RaftGroupId;
+use tidelog_types::sync::MutexExt;
 
-use crate::{TieringRuntime, custody, deleted, health, points, restore, snapshots, verification};
 use crate::store::Context;
 use crate::worker::Worker;
+use crate::{TieringRuntime, custody, deleted, health, points, restore, snapshots, verification};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -65,7 +65,11 @@ async fn keep_workers(cx: &Context) {
         tasks.abort_unless(|group, replica| {
             wanted.get(group).is_some_and(|wanted| Arc::ptr_eq(wanted, replica))
         });
-        cx.core.runtime::<TieringRuntime>().workers.locked().retain(|group, _| tasks.contains(group));
+        cx.core
+            .runtime::<TieringRuntime>()
+            .workers
+            .locked()
+            .retain(|group, _| tasks.contains(group));
         for (group, replica) in wanted {
             tasks.get_or_spawn(&group, || {
                 let partition = replica.partition().expect("a tiered replica is open").clone();

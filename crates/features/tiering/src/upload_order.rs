@@ -9,20 +9,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_raft::Partition;
+use tidelog_core::Core;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::features::Internals;
 use tidelog_metadata::{Machine, TierMode};
+use tidelog_queues::QueueRuntime;
+use tidelog_queues::reach::dead_letter_topics;
+use tidelog_raft::Partition;
 use tidelog_state::queue::{DeadLetterTarget, Queue, Tables};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
-use tidelog_queues::QueueRuntime;
-use tidelog_core::Core;
-use tidelog_core::cluster::Cluster;
-use tidelog_queues::reach::dead_letter_topics;
 
 use crate::calls::flush::{Contents, flush_topics};
 use crate::store::Context;
@@ -64,7 +64,12 @@ impl Worker {
         let mut failures = 0;
         loop {
             if !self.has_effects() {
-                let mut changes = self.cx.core.runtime::<QueueRuntime>().topic_changes.subscribe(self.group().topic);
+                let mut changes = self
+                    .cx
+                    .core
+                    .runtime::<QueueRuntime>()
+                    .topic_changes
+                    .subscribe(self.group().topic);
                 self.shared.cleared.locked().take();
                 self.shared.leader_problems.record(TASK, Ok(()));
                 while !self.has_effects() && changes.changed().await.is_ok() {}
@@ -117,7 +122,7 @@ pub(crate) fn clear<'a>(
 
 /// Uploads a queue that has taken dead letters back, before those are acked. A redrive continues during an
 /// outage of the store.
-pub(crate) async fn upload_redriven(core: &Arc<Core>, cluster: &Arc<Cluster>, topic: TopicId) {
+pub async fn upload_redriven(core: &Arc<Core>, cluster: &Arc<Cluster>, topic: TopicId) {
     let Some(cx) = Context::of(core, cluster).filter(|_| is_uploading(&cluster.machine(), topic))
     else {
         return;

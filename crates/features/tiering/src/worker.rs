@@ -3,26 +3,26 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join3};
+use tidelog_core::cluster::hosted::can_serve;
+use tidelog_core::features::Internals;
+use tidelog_metadata::TierPolicy;
 use tidelog_raft::{DiskSpace, Partition};
 use tidelog_remote::RemoteLog;
-use tidelog_metadata::TierPolicy;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use tracing::debug;
-use tidelog_core::cluster::hosted::can_serve;
 
-use crate::{TieringRuntime, StoreError};
-use crate::upload_order::Capture;
 use crate::eviction::Scope;
 use crate::health::Problems;
 use crate::integrity::Verdicts;
 use crate::leader::{Job, Leader};
 use crate::store::Context;
+use crate::upload_order::Capture;
+use crate::{StoreError, TieringRuntime};
 
 /// How often a worker looks for work.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -83,7 +83,11 @@ impl Worker {
             cleared: Mutex::default(),
             verdicts: Verdicts::default(),
         });
-        cx.core.runtime::<TieringRuntime>().workers.locked().insert(partition.group(), Arc::clone(&shared));
+        cx.core
+            .runtime::<TieringRuntime>()
+            .workers
+            .locked()
+            .insert(partition.group(), Arc::clone(&shared));
         let worker = Self { cx, partition, shared };
         async move {
             _ = join3(worker.keep_evicting(), worker.watch_damage(), worker.lead(mailbox)).await

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use clap::Args;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Reader};
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::latency::Latencies;
 use super::measured::{Measured, Rate};

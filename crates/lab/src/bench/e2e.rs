@@ -13,9 +13,9 @@ use clap::Args;
 use rand::Rng;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Offset};
-use tokio::time::Instant;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Failure, Globals, parse_duration};
+use tokio::time::Instant;
 
 use super::latency::Latencies;
 use super::measured::{Measured, Rate};

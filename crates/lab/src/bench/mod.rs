@@ -36,7 +36,7 @@ use tidelog_terminal::{Failure, Globals, block_on};
 
 /// Commands of `tidelog bench`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum BenchCommand {
+pub enum BenchCommand {
     /// Measure produce throughput and ack latency
     Produce(produce::ProduceArgs),
     /// Measure consume throughput, and how long the consumer waits for each batch
@@ -58,7 +58,7 @@ pub(crate) enum BenchCommand {
 }
 
 /// Runs a benchmark.
-pub(crate) fn run(globals: &Globals, command: BenchCommand) -> Result<ExitCode, Failure> {
+pub fn run(globals: &Globals, command: BenchCommand) -> Result<ExitCode, Failure> {
     match command {
         BenchCommand::Produce(args) => block_on(produce::run(globals, args)),
         BenchCommand::Consume(args) => block_on(consume::run(globals, args)),

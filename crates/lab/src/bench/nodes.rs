@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tidelog_client::admin::{HealthStatus, OffsetAt, RaftDescription};
 use tidelog_client::{BrokerId, Client, TopicPartition};
-use tokio::time::{Instant, sleep};
 use tidelog_terminal::{Failure, Globals, Interrupt};
+use tokio::time::{Instant, sleep};
 
 use super::interrupted;
 use super::topic::Topic;

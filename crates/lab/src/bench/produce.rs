@@ -10,9 +10,9 @@ use bytes::Bytes;
 use clap::Args;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, RecordMetadata};
-use tokio::time::Instant;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Codec, Failure, Globals, parse_duration};
+use tokio::time::Instant;
 
 use super::latency::Latencies;
 use super::measured::{Measured, Rate};

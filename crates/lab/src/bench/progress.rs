@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
 use tidelog_terminal::progress::ThroughputBar;
+use tokio::time::{MissedTickBehavior, interval};
 
 /// The redraw interval. A rate measured over a shorter interval would flicker.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(500);

@@ -10,10 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tidelog_client::{Client, Compression, PartitionId, ProduceError, Producer, Record, RecordMetadata};
+use tidelog_client::{
+    Client, Compression, PartitionId, ProduceError, Producer, Record, RecordMetadata,
+};
+use tidelog_terminal::{Failure, chain};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tidelog_terminal::{Failure, chain};
 
 use super::options::share;
 use super::payload::Payloads;

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use tidelog_client::{Client, Consumer, ConsumerRecord, ErrorCode, Offset, PartitionId, Position, ReadRecord, Reader, StartPolicy};
-use tokio::time::{Instant, sleep};
+use tidelog_client::{
+    Client, Consumer, ConsumerRecord, ErrorCode, Offset, PartitionId, Position, ReadRecord, Reader,
+    StartPolicy,
+};
 use tidelog_terminal::{Failure, chain};
+use tokio::time::{Instant, sleep};
 
 use super::topic::Topic;
 use super::verify::{READ_TIMEOUT, next_batch};

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tidelog_client::{Client, ClientBuilder, Tls};
+use tidelog_terminal::progress::Step;
 use tidelog_workload::{LoadSetup, LoadStats, Source, SourceError};
 use tokio::task::JoinSet;
-use tidelog_terminal::progress::Step;
 
 use super::{Args, Error};
 

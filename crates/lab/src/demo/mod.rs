@@ -18,17 +18,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use futures_util::FutureExt;
-use tidelog_types::TopicName;
 use tidelog_terminal::connection::Access;
 use tidelog_terminal::{CredentialOptions, Failure, Globals, Interrupt, Login, Target, runtime};
+use tidelog_types::TopicName;
 pub use tidelog_workload::{LoadSetup, LoadStats, order};
 
+use crate::local::WorkDir;
 pub use error::Error;
 pub use load::{Load, connect, connect_with_tls};
 pub use read_back::{ledger_of, read_all, reduce};
 pub use report::{BrokerReport, Kill, Report, Shape};
 pub use scenario::leader_now;
-use crate::local::WorkDir;
 
 /// The topic of the orders.
 pub const TOPIC: &str = "orders";

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tidelog_client::admin::NewTopic;
 use tidelog_client::{Client, TopicName};
-use tokio::time::{Instant, sleep};
 use tidelog_terminal::connection::Access;
 use tidelog_terminal::progress::Step;
 use tidelog_terminal::thousands;
+use tokio::time::{Instant, sleep};
 
 use super::load::{Load, REDRAW_INTERVAL, connect, in_flight_max};
 use super::report::{Kill, Report, Shape};

@@ -12,15 +12,17 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use rustix::process::Signal;
 use tidelog_core::Identity;
 use tidelog_core::config::is_broker_variable;
+use tidelog_terminal::{
+    Color, Failure, Globals, Output, Signals, Zone, plural, runtime, shell_word, warn,
+};
 use tokio::time::{MissedTickBehavior, interval};
-use tidelog_terminal::{Color, Failure, Globals, Output, Signals, Zone, plural, runtime, shell_word, warn};
 
 use super::broker::withheld_variables;
 use super::front_ends::FrontEnds;
 use super::ports::listen_once;
-use super::{sample_data, Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir};
 use super::secure::secure;
 use super::welcome::announce;
+use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir, sample_data};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -44,13 +46,6 @@ pub struct DevArgs {
     /// 9324 and 8081
     #[arg(long)]
     pub free_ports: bool,
-}
-
-/// The command line of `tidelog dev`. It extends [`DevArgs`], which other programs construct.
-#[derive(Debug, clap::Args)]
-pub(crate) struct DevCommand {
-    #[command(flatten)]
-    args: DevArgs,
     /// Require TLS and enforce ACLs. The certificates and the administrator's token are created in
     /// the cluster's directory. The HTTP listeners stay in plaintext
     #[arg(long)]
@@ -63,13 +58,10 @@ pub(crate) struct DevCommand {
     sample_data: bool,
 }
 
-impl DevCommand {
+impl DevArgs {
     /// Runs the cluster until Ctrl-C.
     pub(crate) fn run(self, globals: &Globals) -> Result<ExitCode, Failure> {
-        self.run_with(globals.output(), globals.color())
-    }
-
-    fn run_with(self, output: Output, color: Color) -> Result<ExitCode, Failure> {
+        let (output, color) = (globals.output(), globals.color());
         for name in withheld_variables().filter(|name| is_broker_variable(name)) {
             let message = format!("dev ignores {name}; `tidelog standalone` would use it");
             warn(color, &message);
@@ -80,12 +72,12 @@ impl DevCommand {
                 for one broker, run `standalone --insecure`";
             warn(color, message);
         }
-        let _lock = self.args.dir.as_deref().map(lock).transpose().map_err(failed)?;
-        if !self.args.free_ports {
-            reject_taken_ports(&default_ports(self.args.nodes))?;
+        let _lock = self.dir.as_deref().map(lock).transpose().map_err(failed)?;
+        if !self.free_ports {
+            reject_taken_ports(&default_ports(self.nodes))?;
         }
         runtime::block_on(async move {
-            let (work_dir, mut cluster, front_ends) = create(&self.args).map_err(failed)?;
+            let (work_dir, mut cluster, front_ends) = create(&self).map_err(failed)?;
             if let Some(dir) = &self.remote {
                 use_remote(&cluster, dir).map_err(failed)?;
             }
@@ -98,15 +90,6 @@ impl DevCommand {
         })?;
         Ok(ExitCode::SUCCESS)
     }
-}
-
-/// Runs a cluster in the foreground and prints how to connect to it.
-///
-/// # Errors
-/// Fails if the cluster cannot be started or stopped, or if all brokers exit.
-pub fn dev(args: DevArgs) -> Result<ExitCode, Failure> {
-    let command = DevCommand { args, secure: false, remote: None, sample_data: false };
-    command.run_with(Output::new(None, Color::Auto, Zone::Utc), Color::Auto)
 }
 
 /// The image sets this variable, so that a broker listens on all addresses.

@@ -22,7 +22,7 @@ pub async fn http_get(at: SocketAddr, path: &str, within: Duration) -> io::Resul
 
 /// Like [`http_get`], with TLS to the named host, and with an `Authorization` header. That is only
 /// sent over TLS or to a loopback address.
-pub(crate) async fn http_get_with(
+pub async fn http_get_with(
     at: SocketAddr,
     tls: Option<(&ClientTls, &str)>,
     authorization: Option<&str>,

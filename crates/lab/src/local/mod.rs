@@ -27,11 +27,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use broker::{Broker, BrokerPorts};
-pub(crate) use dev::DevCommand;
-pub use dev::{DevArgs, dev};
+pub use dev::DevArgs;
 pub use error::Error;
-pub use http::http_get;
-pub(crate) use http::http_get_with;
+pub use http::{http_get, http_get_with};
 pub use metrics::Scraper;
 pub use parent::parent_watch;
 pub use ports::free_ports;

@@ -10,9 +10,9 @@ use tidelog_client::queue::{Action, Binding, Destination, ExchangeSettings, Mess
 use tidelog_client::schemas::{Schema, SchemaFormat};
 use tidelog_client::{Client, ReadRecord, Record, StartPolicy};
 use tidelog_schema::Encoder;
+use tidelog_terminal::chain;
 use tidelog_types::{ErrorCode, TopicName};
 use tokio::time::sleep;
-use tidelog_terminal::chain;
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 

@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use tidelog_terminal::Failure;
+use tidelog_terminal::certificates::{
+    ADMIN, BrokerSpec, DEFAULT_DAYS, Directory, create_admin_token, security_section,
+};
 use tidelog_text::Endpoint;
 use tidelog_tls::Certificate;
-use tidelog_terminal::certificates::{ADMIN, BrokerSpec, DEFAULT_DAYS, Directory, create_admin_token, security_section};
-use tidelog_terminal::Failure;
 
 use super::{Broker, LocalCluster};
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Timestamp, TopicId};
 use tidelog_state::Rejection;
 use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::QueueId;
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Timestamp, TopicId};
 
 use super::ledger::{Handoff, Ledger, Section};
 use super::{MIRRORS_MAX, Mirror, MirrorSettings, MirrorTables, TopicMode};

@@ -12,12 +12,12 @@ mod seeds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{TopicId, TopicName};
 use tidelog_state::partition::WriteMode;
+use tidelog_types::{TopicId, TopicName};
 
 pub use self::change::MirrorChange;
-pub use self::ledger::{Ledger, Section};
 pub(crate) use self::ledger::Ledgers;
+pub use self::ledger::{Ledger, Section};
 use crate::SecurityTables;
 
 /// The maximum number of mirrors in a cluster.

@@ -38,9 +38,9 @@ use tidelog_types::{BrokerId, DiskUsage, RaftGroupId, Timestamp, TopicId};
 
 pub use self::evacuation::reverts;
 pub use self::forecast::{RebuildForecast, forecast, worst_loss};
+use self::layout::Layout;
 pub use self::replication_factor::plan_replication_factor;
 pub use self::room::{Mark, check_room};
-use self::layout::Layout;
 use crate::{Machine, MoveReason, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX};
 
 /// What the planner needs to know besides the metadata.

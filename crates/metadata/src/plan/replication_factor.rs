@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use tidelog_types::{ErrorCode, TopicId};
 use tidelog_state::Rejection;
+use tidelog_types::{ErrorCode, TopicId};
 
 use super::layout::Layout;
 use super::{Facts, Mark, Proposal};

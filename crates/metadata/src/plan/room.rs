@@ -3,8 +3,8 @@
 //! A disk counts as holding the uncopied bytes of its incoming replicas. An outgoing replica counts
 //! until it is deleted, except when the planner decides how much more the disk should shed.
 
-use tidelog_types::{BrokerId, DiskUsage, ErrorCode, canary};
 use tidelog_state::Rejection;
+use tidelog_types::{BrokerId, DiskUsage, ErrorCode, canary};
 
 use super::Facts;
 use super::layout::{Hosts, Layout};

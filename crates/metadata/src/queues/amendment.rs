@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{ErrorCode, GroupName};
 use tidelog_state::Rejection;
 use tidelog_state::queue::{Delegator, QueueId, QueueSettings};
+use tidelog_types::{ErrorCode, GroupName};
 
 use super::QueueTables;
 use super::change::not_found;

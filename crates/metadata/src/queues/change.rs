@@ -3,12 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, GroupName, Timestamp, TopicId};
 use tidelog_state::Rejection;
-use tidelog_state::queue::{Delegator, QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueId, QueueSettings};
+use tidelog_state::queue::{
+    Delegator, QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueId, QueueSettings,
+};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, GroupName, Timestamp, TopicId};
 
 use super::exchange::is_worth_storing;
-use super::{Amendment, BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, QUEUES_MAX, QueueTables, RouteId};
+use super::{
+    Amendment, BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, QUEUES_MAX,
+    QueueTables, RouteId,
+};
 use crate::{Change, Command, Machine, Outcome, Reply};
 
 /// A change to the queues or exchanges.

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use tidelog_state::codec::{ByKey, TAGGED};
 
 use super::legacy::CreateWithAdditions;
-use super::{Amendment, Binding, Destination, Exchange, ExchangeKind, HeaderMatch, NewQueueTopic, QueueChange, QueueTables, RouteId};
+use super::{
+    Amendment, Binding, Destination, Exchange, ExchangeKind, HeaderMatch, NewQueueTopic,
+    QueueChange, QueueTables, RouteId,
+};
 
 stored! {
     enum QueueChange {

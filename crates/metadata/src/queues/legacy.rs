@@ -74,10 +74,7 @@ impl QueueTables {
         writer.write(&self.by_queue(rights)).write(&self.used_topics);
     }
 
-    pub(crate) fn read_permissions(
-        &mut self,
-        reader: &mut Reader<'_>,
-    ) -> Result<(), DecodeError> {
+    pub(crate) fn read_permissions(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         for (id, rights) in reader.read::<BTreeMap<QueueId, Rights>>()? {
             let queue = Arc::make_mut(self.queues.get_mut(&id).ok_or(reader.malformed())?);
             (queue.is_guest, queue.delegator) = rights;
@@ -103,10 +100,7 @@ impl QueueTables {
         }
     }
 
-    pub(crate) fn read_routes(
-        &mut self,
-        reader: &mut Reader<'_>,
-    ) -> Result<(), DecodeError> {
+    pub(crate) fn read_routes(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         self.vouching_since = reader.read()?;
         for (id, names) in reader.read::<BTreeMap<QueueId, Vec<String>>>()? {
             reader.require(!names.is_empty())?;

@@ -3,7 +3,9 @@
 //! The proposer checks them, because existing logs and snapshots can exceed them. A removal is exempt, so
 //! that an operator can clean those up.
 
-use tidelog_state::queue::{check_name, Delegator, NAME_BYTES_MAX, QualifiedName, SHARE_NAMESPACE_PREFIX};
+use tidelog_state::queue::{
+    Delegator, NAME_BYTES_MAX, QualifiedName, SHARE_NAMESPACE_PREFIX, check_name,
+};
 
 use super::{Binding, Destination, QUEUE_TOPIC_RETENTION, QueueChange, QueueTables};
 

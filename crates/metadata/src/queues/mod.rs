@@ -20,16 +20,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use tidelog_types::{GroupName, Timestamp, TopicId};
 use tidelog_state::queue::{QualifiedName, Queue, QueueId, SHARE_NAMESPACE_PREFIX};
+use tidelog_types::{GroupName, Timestamp, TopicId};
 
 pub use self::amendment::Amendment;
 pub use self::change::{NewQueueTopic, QueueChange};
-pub use self::exchange::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch, Hop, RoutedHeader};
+pub use self::exchange::{
+    Binding, Destination, Exchange, ExchangeKind, HeaderMatch, Hop, RoutedHeader,
+};
 pub use self::limits::{AWAITED_QUEUES_MAX, EXCHANGE_BYTES_MAX};
+pub(crate) use self::protection::QUEUE_PROTECTION;
 pub use self::readers::QUEUE_TOPIC_RETENTION;
 pub use self::routes::{RouteId, RouteRef};
-pub(crate) use self::protection::QUEUE_PROTECTION;
 use crate::diff::differing;
 
 /// The most queues in a cluster.

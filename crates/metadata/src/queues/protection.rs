@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidelog_types::{FeatureLevel, TopicId, canary};
 use tidelog_state::queue::{Queue, QueueId};
+use tidelog_types::{FeatureLevel, TopicId, canary};
 
 use super::readers::own_limit;
 use crate::config_overrides::Catalog;
@@ -102,11 +102,7 @@ impl Machine {
 
     /// Removes an inherited limit from a topic whose own limit leaves a queue unprotected. A user who
     /// has set `retention.bytes` has not asked for jobs to be dropped after the default `retention.ms`.
-    pub(crate) fn spare_queues(
-        &self,
-        topic: &Topic,
-        mut config: TopicConfig,
-    ) -> TopicConfig {
+    pub(crate) fn spare_queues(&self, topic: &Topic, mut config: TopicConfig) -> TopicConfig {
         let configs = &topic.configs;
         for queue in self.queues.on_topic(topic.id).filter(|queue| configs.limits(queue)) {
             config.retention.take_if(|_| !configs.has_users_limit(queue, ConfigKey::RetentionMs));

@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use tidelog_types::{FeatureLevel, TopicId};
 use tidelog_state::queue::Queue;
+use tidelog_types::{FeatureLevel, TopicId};
 
 use crate::config_overrides::Catalog;
 use crate::{Change, ConfigKey, ConfigOverrides, ConfigValue, Machine};

@@ -4,8 +4,8 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use tidelog_types::Timestamp;
 use tidelog_state::queue::{DeadLetterTarget, Delegator, QualifiedName, Queue, QueueId};
+use tidelog_types::Timestamp;
 
 use super::{Binding, Exchange, QueueTables};
 use crate::Machine;

@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tidelog_state::Rejection;
 use tidelog_types::ErrorCode;
 use tidelog_types::schema::{Compatibility, RegistryMode, SchemaId};
-use tidelog_state::Rejection;
 
-use super::{SCHEMA_NUMBER_MAX, SCHEMAS_BYTES_MAX, SUBJECTS_MAX, SchemaTables, StoredSchema, Subject, SubjectVersion, VERSIONS_MAX};
+use super::{
+    SCHEMA_NUMBER_MAX, SCHEMAS_BYTES_MAX, SUBJECTS_MAX, SchemaTables, StoredSchema, Subject,
+    SubjectVersion, VERSIONS_MAX,
+};
 use crate::{Machine, Outcome, Reply};
 
 /// A change to the schema registry. One that names a `revision` is rejected with

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use tidelog_state::codec::{DecodeError, Reader, Writer};
 
 use super::change::is_valid_number;
-use super::{SCHEMA_NUMBER_MAX, SchemaChange, SchemaTables, Setting, StoredReference, StoredSchema, Subject, SubjectSettings, SubjectVersion};
+use super::{
+    SCHEMA_NUMBER_MAX, SchemaChange, SchemaTables, Setting, StoredReference, StoredSchema, Subject,
+    SubjectSettings, SubjectVersion,
+};
 
 stored! {
     enum SchemaChange {

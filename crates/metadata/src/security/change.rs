@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use tidelog_state::Rejection;
 use tidelog_types::acl::{Acl, validate_principal};
 use tidelog_types::user::{QuotaKey, ScramMechanism, ScramVerifier, validate_user_name};
 use tidelog_types::{ErrorCode, Timestamp};
-use tidelog_state::Rejection;
 
 use super::{SecurityTables, Token};
 

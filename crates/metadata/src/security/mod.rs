@@ -14,7 +14,9 @@ use tidelog_types::Timestamp;
 use tidelog_types::user::{QuotaKey, ScramMechanism, ScramVerifier};
 
 pub use self::acls::{AclTable, Requester};
-pub use self::change::{ACLS_MAX, QUOTAS_MAX, SCRAM_ITERATIONS, SecurityChange, TOKENS_MAX, USERS_MAX};
+pub use self::change::{
+    ACLS_MAX, QUOTAS_MAX, SCRAM_ITERATIONS, SecurityChange, TOKENS_MAX, USERS_MAX,
+};
 
 /// The users, tokens, ACLs and quotas of a cluster. Each table is copied only when it changes.
 ///

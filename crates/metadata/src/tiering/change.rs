@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tidelog_types::{BrokerId, ErrorCode, Timestamp, TopicId};
 use tidelog_state::archive::{ObjectId, Origin};
-use tidelog_state::{ClusterId, Rejection};
 use tidelog_state::partition::WriteMode;
+use tidelog_state::{ClusterId, Rejection};
+use tidelog_types::{BrokerId, ErrorCode, Timestamp, TopicId};
 
 use super::{DeletedTopic, RestorePlan, TieringTables};
 use crate::{Change, ConfigScope, Machine, Outcome, Reply};

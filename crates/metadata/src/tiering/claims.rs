@@ -4,9 +4,9 @@
 //! then uploads the object. So a store without a known claim is not the cluster's, and an unknown claim comes
 //! from disks with another history. Only the first claim is uploaded before it is committed. It has number 0.
 
-use tidelog_types::ErrorCode;
-use tidelog_state::archive::ObjectId;
 use tidelog_state::Rejection;
+use tidelog_state::archive::ObjectId;
+use tidelog_types::ErrorCode;
 
 /// How many claims are remembered. An older one proves nothing, because its upload may have been delayed.
 const RECENT_MAX: usize = 16;

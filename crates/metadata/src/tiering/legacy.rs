@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidelog_types::TopicId;
 use tidelog_state::codec::{DecodeError, Reader, Writer};
+use tidelog_types::TopicId;
 
 use super::{Claims, RestorePlan, TieringTables};
 
@@ -25,10 +25,7 @@ impl TieringTables {
         writer.write(&self.claims).write(&self.plan).write(&read_only);
     }
 
-    pub(crate) fn read_backups(
-        &mut self,
-        reader: &mut Reader<'_>,
-    ) -> Result<(), DecodeError> {
+    pub(crate) fn read_backups(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         (self.claims, self.plan) = reader.read()?;
         for id in reader.read::<BTreeSet<TopicId>>()? {
             Arc::make_mut(self.deleted.get_mut(&id).ok_or(reader.malformed())?).is_read_only = true;

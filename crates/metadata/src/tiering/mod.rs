@@ -15,9 +15,9 @@ mod restore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tidelog_types::{Timestamp, TopicId, TopicName};
 use tidelog_state::ClusterId;
 use tidelog_state::archive::Origin;
+use tidelog_types::{Timestamp, TopicId, TopicName};
 
 pub use self::change::TieringChange;
 pub use self::claims::{Claims, Custody};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use tidelog_types::{AUDIT_TOPIC, BrokerId, ErrorCode, Timestamp, TopicId};
-use tidelog_state::archive::Origin;
 use tidelog_state::Rejection;
+use tidelog_state::archive::Origin;
+use tidelog_types::{AUDIT_TOPIC, BrokerId, ErrorCode, Timestamp, TopicId};
 
 use super::{DeletedTopic, RestorePlan, TieringTables};
 use crate::topics::topic_name;

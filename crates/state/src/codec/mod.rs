@@ -41,9 +41,9 @@ use tidelog_types::FeatureLevel;
 
 pub use self::error::DecodeError;
 pub use self::reader::Reader;
+pub(crate) use self::values::Timeout;
 pub use self::values::{ByKey, Keyed};
 pub use self::writer::Writer;
-pub(crate) use self::values::Timeout;
 
 /// The version of every format that has tagged fields. It is the feature level that introduced them,
 /// which is above all legacy versions.
@@ -69,11 +69,7 @@ pub fn encode(legacy: u8, value: &impl Stored) -> Vec<u8> {
 }
 
 /// Decodes a value that takes all of `bytes`. The arguments are those of [`Reader::legacy`].
-pub fn decode<T: Stored>(
-    what: &'static str,
-    legacy: u8,
-    bytes: &[u8],
-) -> Result<T, DecodeError> {
+pub fn decode<T: Stored>(what: &'static str, legacy: u8, bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes {
         [TAGGED, rest @ ..] => Reader::tagged(what, rest).read_all(T::read),
         _ => Reader::legacy(what, legacy, bytes)?.read_all(T::read),

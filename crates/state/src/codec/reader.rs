@@ -13,11 +13,7 @@ pub struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Reads the version byte and checks that it is in `1..=last`. `what` is the name that error
     /// messages use for the data being decoded, such as "metadata snapshot".
-    pub fn legacy(
-        what: &'static str,
-        last: u8,
-        bytes: &'a [u8],
-    ) -> Result<Self, DecodeError> {
+    pub fn legacy(what: &'static str, last: u8, bytes: &'a [u8]) -> Result<Self, DecodeError> {
         match *bytes {
             [version, ref rest @ ..] if (1..=last).contains(&version) => {
                 Ok(Self { what, version, rest })

@@ -153,14 +153,14 @@ impl<T: Keyed> Keyed for Arc<T> {
 pub struct ByKey;
 
 impl ByKey {
-    pub(crate) fn write<'a, V: Keyed + 'a>(
+    pub fn write<'a, V: Keyed + 'a>(
         writer: &mut Writer,
         map: impl IntoIterator<Item = (&'a V::Key, &'a V), IntoIter: ExactSizeIterator>,
     ) {
         writer.list(map.into_iter().map(|(_, value)| value));
     }
 
-    pub(crate) fn read<V: Keyed, M>(reader: &mut Reader<'_>) -> Result<M, DecodeError>
+    pub fn read<V: Keyed, M>(reader: &mut Reader<'_>) -> Result<M, DecodeError>
     where
         M: IntoIterator<Item = (V::Key, V)> + FromIterator<(V::Key, V)>,
     {

@@ -155,7 +155,7 @@ inventory!(Queue {
 
 impl Queue {
     /// Whether the queue has fields that need the feature level `protection`.
-    pub(crate) const fn has_permissions(&self) -> bool {
+    pub const fn has_permissions(&self) -> bool {
         self.is_guest || self.delegator.is_some()
     }
 
@@ -368,7 +368,7 @@ impl QueueSettings {
     }
 
     /// Whether the settings that limit each other fit together. Two valid changes can violate this.
-    pub(crate) fn is_consistent(&self) -> bool {
+    pub fn is_consistent(&self) -> bool {
         self.backoff_min_ms <= self.backoff_max_ms
             && self.attributes_bytes() <= ATTRIBUTES_BYTES_MAX
     }

@@ -13,7 +13,7 @@ use super::{ADMIN, Directory, principal};
 use crate::{Failure, TlsOptions, shell_word};
 
 /// Writes a new token to `path`, which must not exist, and returns its hash.
-pub(crate) fn create_admin_token(path: &Path) -> Result<TokenHash, Failure> {
+pub fn create_admin_token(path: &Path) -> Result<TokenHash, Failure> {
     let path = std::path::absolute(path)?;
     if path.symlink_metadata().is_ok() {
         return Err(Failure::new(format!("{} already exists", path.display()))
@@ -59,7 +59,7 @@ impl Directory {
 
 /// Returns the `security` section of a broker that enforces ACLs. The administrator authenticates
 /// with the token or with the certificate.
-pub(crate) fn security_section(admin_token: Option<TokenHash>) -> Table {
+pub fn security_section(admin_token: Option<TokenHash>) -> Table {
     let hashes = Vec::from_iter(admin_token.map(|hash| hash.to_string()));
     Table::from_iter([
         ("authorization".to_owned(), Value::from("enforce")),

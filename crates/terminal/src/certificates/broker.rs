@@ -13,7 +13,7 @@ use crate::Failure;
 
 /// A broker as the user names it: `ID[@HOST[:INTERNAL_PORT]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BrokerSpec {
+pub struct BrokerSpec {
     pub(crate) id: u32,
     pub(crate) host: Option<String>,
     pub(crate) port: Option<u16>,
@@ -227,6 +227,6 @@ impl Directory {
 }
 
 /// Whether only this machine can reach `host`.
-pub(crate) fn is_loopback(host: &str) -> bool {
+pub fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

@@ -98,12 +98,12 @@ fn add_if_missing(files: &mut Files, path: PathBuf, text: &str) {
 }
 
 /// Returns the principal of a client's certificate, with the brokers' default mapping.
-pub(crate) fn principal(client: &str) -> String {
+pub fn principal(client: &str) -> String {
     format!("User:CN={client}")
 }
 
 /// Checks a client's name, which is also the name of its directory.
-pub(crate) fn client_name(text: &str) -> Result<String, String> {
+pub fn client_name(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let starts_well = text.starts_with(|c: char| c.is_ascii_alphanumeric());
     if starts_well && text.len() <= NAME_BYTES_MAX && text.chars().all(is_allowed) {

@@ -25,7 +25,7 @@ const DEFAULT_BROKERS: [u32; 3] = [1, 2, 3];
 
 /// A Kubernetes namespace.
 #[derive(Clone, Debug)]
-pub(crate) struct Namespace(String);
+pub struct Namespace(String);
 
 impl Namespace {
     /// Accepts what Kubernetes does: an RFC 1123 label.

@@ -35,22 +35,22 @@ use rustix::fs::{FlockOperation, flock};
 use tidelog_auth::token::TokenHash;
 use tidelog_tls::{Authority, IssueError, KeyFiles};
 
-pub(crate) use self::admin_token::{create_admin_token, security_section};
-pub(crate) use self::broker::{BrokerSpec, is_loopback};
-pub(crate) use self::issue::{client_name, principal};
-pub(crate) use self::kubernetes::Namespace;
-pub(crate) use self::own_files::copy_own_files;
-pub(crate) use self::rotation::Step;
+pub use self::admin_token::{create_admin_token, security_section};
+pub use self::broker::{BrokerSpec, is_loopback};
 use self::files::Files;
+pub use self::issue::{client_name, principal};
+pub use self::kubernetes::Namespace;
 use self::manifest::{Manifest, Rotation};
+pub use self::own_files::copy_own_files;
+pub use self::rotation::Step;
 use crate::{Failure, TlsOptions};
 
 /// The client that `init` creates.
-pub(crate) const ADMIN: &str = "admin";
+pub const ADMIN: &str = "admin";
 /// The default name of a cluster.
-pub(crate) const DEFAULT_NAME: &str = "tidelog";
+pub const DEFAULT_NAME: &str = "tidelog";
 /// The default lifetime of a certificate.
-pub(crate) const DEFAULT_DAYS: u32 = 365;
+pub const DEFAULT_DAYS: u32 = 365;
 
 /// The shortest lifetime of a CA.
 const CA_DAYS: u32 = 3650;
@@ -60,7 +60,7 @@ const MANIFEST: &str = "ca/cluster.toml";
 
 /// A directory of certificates.
 #[derive(Debug)]
-pub(crate) struct Directory {
+pub struct Directory {
     root: PathBuf,
     manifest: Manifest,
     /// Keeps other commands from changing an existing directory at the same time.

@@ -10,7 +10,7 @@ const OWN: [&str; 4] = ["server.pem", "server.key", "broker.pem", "broker.key"];
 const SHARED: [&str; 2] = ["clients-ca.pem", "brokers-ca.pem"];
 
 /// Copies all files of `broker` or, if one is missing, none. Returns whether any had changed.
-pub(crate) fn copy_own_files(from: &Path, to: &Path, broker: u32) -> Result<bool, Failure> {
+pub fn copy_own_files(from: &Path, to: &Path, broker: u32) -> Result<bool, Failure> {
     // The kubelet updates a volume by swapping the link `..data`. Following it only once keeps a
     // certificate and its key from the same version.
     let from = from.join("..data").canonicalize().unwrap_or_else(|_| from.to_owned());

@@ -12,7 +12,7 @@ use crate::{Failure, shell_word};
 
 /// A step of a CA rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Step {
+pub enum Step {
     /// Create new CAs and append them to every CA bundle
     Add,
     /// Issue every certificate again, signed by the new CAs

@@ -1,7 +1,7 @@
 //! Turns client errors into messages with a suggested next step.
 
-use tidelog_text::{DURATION_UNITS, SIZE_UNITS};
 use tidelog_client::{ConnectFailure, Error, ErrorCode};
+use tidelog_text::{DURATION_UNITS, SIZE_UNITS};
 
 use crate::{Failure, chain};
 

@@ -1,7 +1,7 @@
 //! Connects to a cluster, and provides the lookups that several commands need.
 
 mod errors;
-pub(crate) mod offsets;
+pub mod offsets;
 mod risks;
 mod topics;
 mod unconfirmed;
@@ -13,10 +13,13 @@ use std::time::Duration;
 
 use tidelog_client::{Client, ClientBuilder, Error};
 
-pub(crate) use risks::Risks;
-pub(crate) use topics::{broker_addresses, describe_current, describe_latest, limits, partition_count, replicas, require_broker, select_partitions, unknown_partition};
-pub(crate) use unconfirmed::warn_unconfirmed;
 use crate::{Exit, Failure, Globals, Login, Target, TlsOptions, warn};
+pub use risks::Risks;
+pub use topics::{
+    broker_addresses, describe_current, describe_latest, limits, partition_count, replicas,
+    require_broker, select_partitions, unknown_partition,
+};
+pub use unconfirmed::warn_unconfirmed;
 
 /// The timeout for the first connection to the cluster. It is short so that a mistyped address, the
 /// most likely cause of a failure, is reported quickly.
@@ -24,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How a client secures its connections and authenticates. The default is anonymous plaintext.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Access {
+pub struct Access {
     pub(crate) tls: Option<TlsOptions>,
     pub(crate) login: Option<Login>,
 }
@@ -44,14 +47,14 @@ impl Access {
 }
 
 /// Connects to the cluster selected by the flags, the environment or the context.
-pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
+pub async fn connect(globals: &Globals) -> Result<Client, Failure> {
     // A command must not change a cluster other than the one that it has looked at.
     connect_with(globals, |builder| builder.follow_bootstrap(false)).await
 }
 
 /// Like [`connect`], for a command that streams records, and reads from the replicas in `rack`. It
 /// follows its bootstrap address to a restored or promoted cluster, and warns while it is stuck.
-pub(crate) async fn connect_streaming(globals: &Globals, rack: &str) -> Result<Client, Failure> {
+pub async fn connect_streaming(globals: &Globals, rack: &str) -> Result<Client, Failure> {
     let client = connect_with(globals, |builder| builder.rack(rack)).await?;
     tokio::spawn(warnings::print(client.monitor().events(), globals.color()));
     Ok(client)
@@ -98,7 +101,7 @@ async fn connect_with(
 }
 
 /// Tries a login, because brokers store only verifiers.
-pub(crate) async fn can_log_in(globals: &Globals, name: &str, password: &str) -> bool {
+pub async fn can_log_in(globals: &Globals, name: &str, password: &str) -> bool {
     let Ok(target) = Target::find(globals) else { return false };
     let login = Login::Password { user: name.to_owned(), password: password.to_owned() };
     let access = Access { tls: target.tls.clone(), login: Some(login) };

@@ -7,7 +7,7 @@ use crate::{Failure, Globals, confirm, is_interactive, plural, warn};
 
 /// What a change puts at risk.
 #[derive(Debug)]
-pub(crate) enum Risks {
+pub enum Risks {
     Known(Vec<Risk>),
     /// Why there is no preview.
     Unknown(String),

@@ -10,7 +10,7 @@ use crate::Failure;
 
 /// Describes topics with every change that was completed before this call. If no broker can reach
 /// the controller, it uses a broker's own copy, so that exports and diffs also work in an outage.
-pub(crate) async fn describe_latest(
+pub async fn describe_latest(
     client: &Client,
     topics: &[TopicName],
 ) -> Result<PerItem<TopicName, TopicDescription>, Error> {
@@ -21,7 +21,7 @@ pub(crate) async fn describe_latest(
 }
 
 /// Describes a topic with every change that was completed before this call, or fails.
-pub(crate) async fn describe_current(
+pub async fn describe_current(
     client: &Client,
     topic: &TopicName,
 ) -> Result<TopicDescription, Error> {
@@ -30,13 +30,13 @@ pub(crate) async fn describe_current(
 }
 
 /// Returns the topic's number of partitions.
-pub(crate) async fn partition_count(client: &Client, topic: &TopicName) -> Result<u32, Failure> {
+pub async fn partition_count(client: &Client, topic: &TopicName) -> Result<u32, Failure> {
     Ok(limits(client, topic).await?.partitions)
 }
 
 /// Returns the partitions of `topic` with these numbers, or all of them if `numbers` is empty.
 /// Fails if one of them does not exist.
-pub(crate) async fn select_partitions(
+pub async fn select_partitions(
     client: &Client,
     topic: &TopicName,
     numbers: &[u32],
@@ -58,7 +58,7 @@ pub(crate) struct Limits {
 }
 
 /// Fetches the topic's current limits.
-pub(crate) async fn limits(client: &Client, topic: &TopicName) -> Result<Limits, Failure> {
+pub async fn limits(client: &Client, topic: &TopicName) -> Result<Limits, Failure> {
     let described = client.admin().describe_topic(topic).await?;
     Ok(Limits {
         partitions: u32::try_from(described.partitions.len()).unwrap_or(u32::MAX),
@@ -67,19 +67,19 @@ pub(crate) async fn limits(client: &Client, topic: &TopicName) -> Result<Limits,
 }
 
 /// Builds the error for a nonexistent partition of a topic that has `partitions` partitions.
-pub(crate) fn unknown_partition(name: &TopicPartition, partitions: u32) -> Failure {
+pub fn unknown_partition(name: &TopicPartition, partitions: u32) -> Failure {
     let TopicPartition { topic, partition } = name.clone();
     Error::UnknownPartition { topic, partition, partitions }.into()
 }
 
 /// Returns the client address of each broker.
-pub(crate) async fn broker_addresses(admin: &Admin) -> Result<BTreeMap<BrokerId, String>, Failure> {
+pub async fn broker_addresses(admin: &Admin) -> Result<BTreeMap<BrokerId, String>, Failure> {
     let brokers = admin.cluster().await?.brokers;
     Ok(brokers.into_iter().map(|broker| (broker.id, broker.address)).collect())
 }
 
 /// Fails unless the responding broker knows `broker` as a member of the cluster.
-pub(crate) async fn require_broker(admin: &Admin, broker: BrokerId) -> Result<(), Failure> {
+pub async fn require_broker(admin: &Admin, broker: BrokerId) -> Result<(), Failure> {
     if broker_addresses(admin).await?.contains_key(&broker) {
         return Ok(());
     }
@@ -88,10 +88,7 @@ pub(crate) async fn require_broker(admin: &Admin, broker: BrokerId) -> Result<()
 }
 
 /// Returns the brokers that host a partition, sorted by ID.
-pub(crate) async fn replicas(
-    admin: &Admin,
-    name: &TopicPartition,
-) -> Result<Vec<BrokerId>, Failure> {
+pub async fn replicas(admin: &Admin, name: &TopicPartition) -> Result<Vec<BrokerId>, Failure> {
     let partitions = admin.describe_topic(&name.topic).await?.partitions;
     let count = u32::try_from(partitions.len()).unwrap_or(u32::MAX);
     let found = partitions.into_iter().find(|one| one.partition == name.partition);

@@ -5,7 +5,7 @@ use tidelog_client::BrokerId;
 use crate::{Globals, ids, warn};
 
 /// Warns unless `brokers` is empty, and returns their ids for the JSON output.
-pub(crate) fn warn_unconfirmed(globals: &Globals, brokers: &[BrokerId]) -> Vec<u32> {
+pub fn warn_unconfirmed(globals: &Globals, brokers: &[BrokerId]) -> Vec<u32> {
     let brokers: Vec<u32> = brokers.iter().map(|broker| broker.0).collect();
     if !brokers.is_empty() {
         let message = format!(

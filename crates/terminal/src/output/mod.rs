@@ -15,8 +15,8 @@ use std::io::{self, IsTerminal, Write};
 use clap::ValueEnum;
 use serde::Serialize;
 
-pub use page::{Column, Page};
 use crate::{Failure, Zone};
+pub use page::{Column, Page};
 
 /// The version of the JSON schema.
 const VERSION: u32 = 1;
@@ -173,14 +173,14 @@ impl Output {
 }
 
 /// Serializes an item as [`Output::item`] does with `-o json`.
-pub(crate) fn json<T: Serialize>(kind: &'static str, item: &T) -> Result<Vec<u8>, Failure> {
+pub fn json<T: Serialize>(kind: &'static str, item: &T) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     object(&mut bytes, &Item { kind, version: VERSION, item })?;
     Ok(bytes)
 }
 
 /// Serializes a list as [`Output::items`] does with `-o json`.
-pub(crate) fn json_list<T: Serialize>(kind: &'static str, items: &[T]) -> Result<Vec<u8>, Failure> {
+pub fn json_list<T: Serialize>(kind: &'static str, items: &[T]) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     object(&mut bytes, &Items { kind, version: VERSION, items })?;
     Ok(bytes)

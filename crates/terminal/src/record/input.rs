@@ -27,7 +27,7 @@ use super::{Content, Input};
 ///
 /// # Errors
 /// When it is not a record. The message names the cause.
-pub(crate) fn parse(json: &[u8]) -> Result<Input, String> {
+pub fn parse(json: &[u8]) -> Result<Input, String> {
     let json = std::str::from_utf8(json).map_err(|_| {
         "the JSON is not valid UTF-8: save it as UTF-8, or write bytes as {\"base64\": \"...\"}"
     })?;
@@ -148,7 +148,7 @@ fn bytes(json: &RawValue) -> Result<Option<Bytes>, String> {
 }
 
 /// Returns the message of a JSON parse error without the trailing line and column numbers.
-pub(crate) fn reason(error: &serde_json::Error) -> String {
+pub fn reason(error: &serde_json::Error) -> String {
     let message = error.to_string();
     message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason).to_owned()
 }

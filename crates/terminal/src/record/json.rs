@@ -26,7 +26,7 @@ use crate::Zone;
 ///
 /// # Errors
 /// If writing to `out` fails.
-pub(crate) fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> io::Result<()> {
+pub fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> io::Result<()> {
     let content = &record.content;
     let line = JsonRecord {
         topic: record.topic.as_str(),
@@ -45,7 +45,7 @@ pub(crate) fn write(out: &mut impl io::Write, record: &Consumed, zone: Zone) -> 
 ///
 /// # Errors
 /// If the line is not such a JSON object. The error has the column and the cause.
-pub(crate) fn parse_consumed(line: &[u8]) -> Result<Consumed, String> {
+pub fn parse_consumed(line: &[u8]) -> Result<Consumed, String> {
     // Drop serde's line number, which is always 1 because it parses one line at a time.
     let line: ParsedRecord = serde_json::from_slice(line)
         .map_err(|error| format!("{} (column {})", reason(&error), error.column()))?;

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read};
 
 /// The maximum line length, which fits the largest allowed record as base64 in JSON. It bounds the
 /// memory used for input without line feeds.
-pub(crate) const LINE_BYTES_MAX: usize = 24 * 1024 * 1024;
+pub const LINE_BYTES_MAX: usize = 24 * 1024 * 1024;
 
 /// Returns the next line including its line feed, if any, or `None` at the end of the input.
 ///
@@ -13,7 +13,7 @@ pub(crate) const LINE_BYTES_MAX: usize = 24 * 1024 * 1024;
 ///
 /// # Errors
 /// If reading fails, or the line without its line feed is longer than `bytes_max`.
-pub(crate) fn read_line(input: &mut impl BufRead, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+pub fn read_line(input: &mut impl BufRead, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     let window = (bytes_max as u64).saturating_add(1);
     if input.take(window).read_until(b'\n', &mut line)? == 0 {

@@ -6,18 +6,18 @@ mod json;
 mod lines;
 mod splitter;
 
-pub(crate) use format::Template;
-pub(crate) use input::{parse, reason};
-pub(crate) use json::{parse_consumed, write};
-pub(crate) use lines::{LINE_BYTES_MAX, read_line};
-pub(crate) use splitter::Splitter;
-
 use bytes::Bytes;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
+pub use format::Template;
+pub use input::{parse, reason};
+pub use json::{parse_consumed, write};
+pub use lines::{LINE_BYTES_MAX, read_line};
+pub use splitter::Splitter;
+
 /// The key, value and headers of a record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Content {
+pub struct Content {
     /// `None` means no key, which differs from an empty key.
     pub(crate) key: Option<Bytes>,
     /// The value; `None` is a tombstone.
@@ -28,7 +28,7 @@ pub(crate) struct Content {
 
 /// A record to produce.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Input {
+pub struct Input {
     pub(crate) content: Content,
     /// The partition, if the input specifies one.
     pub(crate) partition: Option<PartitionId>,
@@ -38,7 +38,7 @@ pub(crate) struct Input {
 
 /// A record that was read from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Consumed {
+pub struct Consumed {
     pub(crate) topic: TopicName,
     pub(crate) partition: PartitionId,
     pub(crate) offset: Offset,

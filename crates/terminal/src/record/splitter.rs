@@ -15,7 +15,7 @@ pub(crate) struct Document {
 
 /// Splits lines into [`Document`]s.
 #[derive(Debug, Default)]
-pub(crate) struct Splitter {
+pub struct Splitter {
     /// The record that has started but not ended. It is empty exactly when `depth` is 0.
     open: Document,
     depth: usize,

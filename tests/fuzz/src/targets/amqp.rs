@@ -1,7 +1,10 @@
 //! Frames of AMQP 0-9-1, with their methods, tables and message properties.
 
 use bytes::{Bytes, BytesMut};
-use tidelog_amqp_wire::{DEPTH_MAX, DecodeError, FRAME_BYTES_MIN, Frame, Method, Payload, Properties, Table, Value, write_content, write_heartbeat};
+use tidelog_amqp_wire::{
+    DEPTH_MAX, DecodeError, FRAME_BYTES_MIN, Frame, Method, Payload, Properties, Table, Value,
+    write_content, write_heartbeat,
+};
 
 use super::verdict;
 use crate::engine::Target;

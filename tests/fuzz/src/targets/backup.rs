@@ -11,12 +11,7 @@ const DIGITS: usize = 8;
 
 pub(super) const BACKUP: Target = Target {
     name: "backup",
-    samples: || {
-        vec![
-            include_bytes!("../../../../crates/commands/src/commands/backup/golden.backup")
-                .to_vec(),
-        ]
-    },
+    samples: || vec![include_bytes!("../../../../crates/admin/src/backup/golden.backup").to_vec()],
     run: |input| {
         let verdict = super::verdict(rewritten(input), |once| {
             let again = rewritten(&once).expect("it was just written");

@@ -1,6 +1,6 @@
 //! The forms of SQS's query protocol, and the XML that repeats their texts.
 
-use tidelog_broker::echo_sqs_query;
+use tidelog_sqs::echo_sqs_query;
 
 use crate::engine::Target;
 

@@ -3,11 +3,18 @@
 use bytes::Buf;
 use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, Environment};
-use tidelog_metadata::ConfigSpec;
-use tidelog_kafka_wire::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
-use tidelog_kafka_wire::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
-use tidelog_kafka_wire::messages::{self, alter_configs, alter_partition_reassignments, create_partitions, delete_records, delete_topics, describe_quorum, elect_leaders, incremental_alter_configs};
+use tidelog_kafka_wire::messages::create_topics::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use tidelog_kafka_wire::messages::describe_configs::{
+    DescribeConfigsResource, DescribeConfigsResourceResult,
+};
+use tidelog_kafka_wire::messages::{
+    self, alter_configs, alter_partition_reassignments, create_partitions, delete_records,
+    delete_topics, describe_quorum, elect_leaders, incremental_alter_configs,
+};
 use tidelog_kafka_wire::{Call, Uuid, code, decode_response, encode_request};
+use tidelog_metadata::ConfigSpec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

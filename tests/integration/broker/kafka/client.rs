@@ -5,8 +5,12 @@ use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, Environment};
 use tidelog_kafka_wire::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use tidelog_kafka_wire::messages::metadata::MetadataRequestTopic;
-use tidelog_kafka_wire::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
-use tidelog_kafka_wire::messages::{FetchRequest, MetadataRequest, ProduceRequest, ProduceResponse};
+use tidelog_kafka_wire::messages::produce::{
+    PartitionProduceData, PartitionProduceResponse, TopicProduceData,
+};
+use tidelog_kafka_wire::messages::{
+    FetchRequest, MetadataRequest, ProduceRequest, ProduceResponse,
+};
 use tidelog_kafka_wire::{Call, Records, decode_response, encode_request};
 use tidelog_types::batch;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -2,7 +2,9 @@
 
 use tidelog_kafka_wire::code;
 use tidelog_kafka_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use tidelog_kafka_wire::messages::offset_for_leader_epoch::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use tidelog_kafka_wire::messages::offset_for_leader_epoch::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use tidelog_kafka_wire::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use tidelog_types::Timestamp;
 use tidelog_types::batch::{Builder, Codec, NewRecord};

@@ -7,8 +7,12 @@ use tidelog_broker::config::{HostPort, Span};
 use tidelog_broker::{Broker, Environment};
 use tidelog_kafka_wire::messages::consumer_group_heartbeat::TopicPartitions;
 use tidelog_kafka_wire::messages::join_group::JoinGroupRequestProtocol;
-use tidelog_kafka_wire::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use tidelog_kafka_wire::messages::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use tidelog_kafka_wire::messages::offset_commit::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use tidelog_kafka_wire::messages::offset_delete::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
 use tidelog_kafka_wire::messages::offset_fetch::OffsetFetchRequestTopic;
 use tidelog_kafka_wire::messages::sync_group::SyncGroupRequestAssignment;
 use tidelog_kafka_wire::messages::*;

@@ -5,7 +5,10 @@ use std::time::Duration;
 use tidelog_kafka_wire::code;
 use tidelog_kafka_wire::messages::MetadataRequest;
 
-use super::client::{Client, TOPIC, fetch_request, metadata_request, only_partition, produce_request, start, start_seat};
+use super::client::{
+    Client, TOPIC, fetch_request, metadata_request, only_partition, produce_request, start,
+    start_seat,
+};
 use crate::cluster::{Cluster, WAIT_MAX};
 use crate::records::batch;
 

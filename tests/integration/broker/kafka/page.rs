@@ -4,7 +4,7 @@ use std::fs;
 
 use tidelog_kafka_wire::ApiKey;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/kafka.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/kafka.md");
 const HEADER: &str = "| API | Key | Versions |\n|---|---:|---|\n";
 
 #[test]

@@ -1,6 +1,8 @@
 //! The rules of share sessions that a real client never breaks.
 
-use tidelog_kafka_wire::messages::share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
+use tidelog_kafka_wire::messages::share_acknowledge::{
+    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
+};
 use tidelog_kafka_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use tidelog_kafka_wire::{Uuid, code};
 

@@ -1,7 +1,9 @@
 //! An AMQP connection with one channel.
 
 use bytes::{Bytes, BytesMut};
-use tidelog_amqp_wire::{Frame, Method, PROTOCOL_HEADER, Payload, Properties, Table, Value, write_content};
+use tidelog_amqp_wire::{
+    Frame, Method, PROTOCOL_HEADER, Payload, Properties, Table, Value, write_content,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

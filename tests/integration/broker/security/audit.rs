@@ -3,9 +3,13 @@
 use serde_json::Value;
 use tidelog_broker::config::AuthorizationMode;
 use tidelog_kafka_wire::code;
-use tidelog_kafka_wire::messages::{OffsetCommitRequest, FindCoordinatorRequest, OffsetDeleteRequest};
-use tidelog_kafka_wire::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use tidelog_kafka_wire::messages::offset_commit::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use tidelog_kafka_wire::messages::offset_delete::OffsetDeleteRequestTopic;
+use tidelog_kafka_wire::messages::{
+    FindCoordinatorRequest, OffsetCommitRequest, OffsetDeleteRequest,
+};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::log_service_client::LogServiceClient;

@@ -4,7 +4,9 @@ use std::ops::{Deref, DerefMut};
 
 use tidelog_broker::config::{AuthorizationMode, HostPort, TokenHash};
 use tidelog_broker::{Broker, Environment};
-use tidelog_kafka_wire::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
+use tidelog_kafka_wire::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient;

@@ -62,6 +62,7 @@ async fn a_kafka_produce_request_is_served_whole_and_the_next_one_waits_for_the_
 
     let throttled = client.send(12, &request).await;
     set_default_quota(&cluster, "producer_byte_rate", 1 << 30).await;
-    let response = client.receive::<tidelog_kafka_wire::messages::ProduceRequest>(12, throttled).await;
+    let response =
+        client.receive::<tidelog_kafka_wire::messages::ProduceRequest>(12, throttled).await;
     assert_eq!(response.responses[0].partition_responses[0].base_offset, 3);
 }

@@ -2,7 +2,9 @@
 
 use tidelog_broker::config::AuthorizationMode;
 use tidelog_kafka_wire::code;
-use tidelog_kafka_wire::messages::{MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use tidelog_kafka_wire::messages::{
+    MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 use tidelog_proto::v1::{Quota, SetQuotasRequest, WhoAmIRequest};
 use tidelog_types::ErrorCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

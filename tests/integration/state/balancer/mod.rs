@@ -3,8 +3,12 @@
 mod properties;
 mod world;
 
-use tidelog_metadata::plan::{Facts, Goals, check_room, next_moves, plan_replication_factor, reverts, worst_loss};
-use tidelog_metadata::{BalancerMode, ClusterSetting, Command, Machine, MoveReason, Outcome, PartitionMove, PlannedMove};
+use tidelog_metadata::plan::{
+    Facts, Goals, check_room, next_moves, plan_replication_factor, reverts, worst_loss,
+};
+use tidelog_metadata::{
+    BalancerMode, ClusterSetting, Command, Machine, MoveReason, Outcome, PartitionMove, PlannedMove,
+};
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, PartitionId, RaftGroupId, TopicId};
 
 use self::world::{ALL_GOALS, GIB, World};

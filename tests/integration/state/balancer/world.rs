@@ -3,9 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_metadata::plan::{Facts, Goals, Proposal, next_moves};
-use tidelog_metadata::{Address, BrokerSpec, Command, LeaderReport, Machine, MembersReport, Partition, Reply, Software};
+use tidelog_metadata::{
+    Address, BrokerSpec, Command, LeaderReport, Machine, MembersReport, Partition, Reply, Software,
+};
 use tidelog_state::ClusterId;
-use tidelog_types::{BrokerId, DiskUsage, FeatureLevel, FeatureLevels, Incarnation, LogPosition, RaftGroupId, Term, Timestamp, TopicId};
+use tidelog_types::{
+    BrokerId, DiskUsage, FeatureLevel, FeatureLevels, Incarnation, LogPosition, RaftGroupId, Term,
+    Timestamp, TopicId,
+};
 
 use crate::dice::Dice;
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_metadata::{Amendment, Command, ConfigChange, ConfigScope, Machine, QUEUE_TOPIC_RETENTION, QueueChange};
+use tidelog_metadata::{
+    Amendment, Command, ConfigChange, ConfigScope, Machine, QUEUE_TOPIC_RETENTION, QueueChange,
+};
 use tidelog_state::queue::{DeadLetterTarget, Delegator, QualifiedName, Queue, QueueSettings};
 use tidelog_types::{ErrorCode, FeatureLevel};
 

@@ -2,10 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_metadata::{Binding, BrokerSpec, Command, Destination, Exchange, ExchangeKind, HeaderMatch, Machine, NewQueueTopic, QueueChange, RouteId, RouteRef, RoutedHeader, Software};
+use tidelog_metadata::{
+    Binding, BrokerSpec, Command, Destination, Exchange, ExchangeKind, HeaderMatch, Machine,
+    NewQueueTopic, QueueChange, RouteId, RouteRef, RoutedHeader, Software,
+};
 use tidelog_state::ClusterId;
-use tidelog_state::queue::{DeadLetterTarget, Delegator, Overflow, Owner, QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueId, QueueSettings, Start};
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp, TopicId};
+use tidelog_state::queue::{
+    DeadLetterTarget, Delegator, Overflow, Owner, QUEUES_PER_TOPIC_MAX, QualifiedName, Queue,
+    QueueId, QueueSettings, Start,
+};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, FeatureLevels, Incarnation, LogPosition, Timestamp, TopicId,
+};
 
 use super::{TOPIC, queue};
 use crate::bytes::survives_corruption;

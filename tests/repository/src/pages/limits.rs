@@ -2,12 +2,16 @@
 
 use std::fmt::Write;
 
-use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
-use tidelog_core::limits::client_memory::{BUFFERED_CONNECTION_BYTES, CALL_BYTES, CONNECTION_BYTES};
-use tidelog_core::limits::fair::Sharing;
-use tidelog_core::limits::memory::{COMPACT_BYTES, FETCH_COPIES, IN_FLIGHT_COPIES, MEMORY_BASE, OPEN_FILES_BASE, decompressed_bytes};
-use tidelog_core::limits::*;
 use tidelog_core::config::{ByteSize, Config, RemoteConfig};
+use tidelog_core::limits::client_memory::{
+    BUFFERED_CONNECTION_BYTES, CALL_BYTES, CONNECTION_BYTES,
+};
+use tidelog_core::limits::fair::Sharing;
+use tidelog_core::limits::memory::{
+    COMPACT_BYTES, FETCH_COPIES, IN_FLIGHT_COPIES, MEMORY_BASE, OPEN_FILES_BASE, decompressed_bytes,
+};
+use tidelog_core::limits::*;
+use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 
 use super::limit_rows::{Row, rows};
 

@@ -8,7 +8,8 @@ use tidelog_core::metrics::{Family, Kind};
 fn chapters() -> Vec<(&'static str, &'static [Family])> {
     let (records, rest) = tidelog_core::metrics::METRICS.split_at(2);
     let tiering = tidelog_tiering::metrics::METRICS;
-    [records, tiering, tidelog_mirrors::metrics::METRICS, tidelog_queues::metrics::METRICS, rest].concat()
+    [records, tiering, tidelog_mirrors::metrics::METRICS, tidelog_queues::metrics::METRICS, rest]
+        .concat()
 }
 
 /// Generates the page.

@@ -6,7 +6,9 @@ use bytes::{Buf, BufMut, Bytes};
 use tidelog_kafka_wire::messages::join_group::JoinGroupRequestProtocol;
 use tidelog_kafka_wire::messages::leave_group::MemberIdentity;
 use tidelog_kafka_wire::messages::sync_group::SyncGroupRequestAssignment;
-use tidelog_kafka_wire::messages::{HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest};
+use tidelog_kafka_wire::messages::{
+    HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
+};
 use tidelog_kafka_wire::{ApiKey, code};
 
 use super::client::REQUEST_TIMEOUT;

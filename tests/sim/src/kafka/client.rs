@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use tidelog_kafka_wire::messages::metadata::{MetadataRequestTopic, MetadataResponsePartition};
-use tidelog_kafka_wire::messages::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse};
+use tidelog_kafka_wire::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse,
+};
 use tidelog_kafka_wire::{ApiKey, Call, Uuid, code};
 use tokio::time::{sleep, timeout};
 

@@ -6,10 +6,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_client::{Offset, PartitionId};
-use tidelog_kafka_wire::messages::fetch::{AbortedTransaction, FetchPartition, FetchTopic, PartitionData};
+use tidelog_kafka_wire::messages::fetch::{
+    AbortedTransaction, FetchPartition, FetchTopic, PartitionData,
+};
 use tidelog_kafka_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
-use tidelog_kafka_wire::messages::offset_for_leader_epoch::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use tidelog_kafka_wire::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use tidelog_kafka_wire::messages::offset_for_leader_epoch::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use tidelog_kafka_wire::messages::{
+    FetchRequest, FetchResponse, ListOffsetsRequest, OffsetForLeaderEpochRequest,
+};
 use tidelog_kafka_wire::{ApiKey, code};
 use tidelog_types::batch::{self, BatchKind, BatchView};
 use tokio::time::sleep;

@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tidelog_client::{Clock, Offset, PartitionId};
-use tidelog_kafka_wire::messages::produce::{PartitionProduceData, PartitionProduceResponse, TopicProduceData};
+use tidelog_kafka_wire::messages::produce::{
+    PartitionProduceData, PartitionProduceResponse, TopicProduceData,
+};
 use tidelog_kafka_wire::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse};
 use tidelog_kafka_wire::{ApiKey, Records, code};
 use tidelog_types::batch::{Builder, Codec, NewRecord};

@@ -10,8 +10,13 @@ use futures_util::future::LocalBoxFuture;
 use tidelog_client::Clock;
 use tidelog_kafka_wire::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
 use tidelog_kafka_wire::messages::produce::{PartitionProduceData, TopicProduceData};
-use tidelog_kafka_wire::messages::txn_offset_commit::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
-use tidelog_kafka_wire::messages::{AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, ProduceRequest, TxnOffsetCommitRequest};
+use tidelog_kafka_wire::messages::txn_offset_commit::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use tidelog_kafka_wire::messages::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest,
+    ProduceRequest, TxnOffsetCommitRequest,
+};
 use tidelog_kafka_wire::{ApiKey, Call, Records, code};
 use tidelog_types::batch::{Builder, Codec, NewRecord};
 use tidelog_types::{ProducerEpoch, ProducerId};

@@ -19,10 +19,10 @@ use std::process::ExitCode;
 use serde_json::json;
 use tidelog_client::admin::{ConfigSource, NewTopic, TopicDescription};
 use tidelog_client::{Client, Error};
-use tidelog_types::{inventory, Offset, TopicName};
-use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 use tidelog_terminal::connection::{connect, describe_current};
 use tidelog_terminal::{Failure, Globals, Page, confirm, note_differences, plural, warn};
+use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
+use tidelog_types::{Offset, TopicName, inventory};
 
 use self::newest::Newest;
 use self::placement::Placement;

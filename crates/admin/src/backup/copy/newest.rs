@@ -9,10 +9,10 @@ use std::hash::{BuildHasher, RandomState};
 
 use tidelog_client::admin::{OffsetAt, TopicDescription};
 use tidelog_client::{Client, Position};
-use tidelog_types::{PartitionId, Timestamp};
-use tidelog_terminal::connection::offsets;
 use tidelog_terminal::Failure;
+use tidelog_terminal::connection::offsets;
 use tidelog_terminal::record::Consumed;
+use tidelog_types::{PartitionId, Timestamp};
 
 use super::placement::Placement;
 use crate::backup::stored;

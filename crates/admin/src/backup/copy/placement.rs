@@ -4,9 +4,9 @@ use std::cell::Cell;
 
 use tidelog_client::Client;
 use tidelog_client::admin::TopicDescription;
-use tidelog_types::PartitionId;
 use tidelog_terminal::Failure;
 use tidelog_terminal::record::Consumed;
+use tidelog_types::PartitionId;
 
 use crate::backup::CopyArgs;
 use crate::topic::key_hash::{KeySample, Partitioner, hashed_part};

@@ -7,10 +7,10 @@ use serde::Serialize;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::queue::NewQueue;
 use tidelog_client::{Client, Position};
-use tidelog_types::queue::{PROTECTION_CONFIG, placeholder_name};
-use tidelog_types::{Offset, TopicName};
 use tidelog_terminal::connection::{describe_current, offsets, select_partitions};
 use tidelog_terminal::{Failure, Page};
+use tidelog_types::queue::{PROTECTION_CONFIG, placeholder_name};
+use tidelog_types::{Offset, TopicName};
 
 use crate::backup::{CopyArgs, groups_of, stored};
 use crate::queue::label;

@@ -6,9 +6,9 @@
 use tidelog_client::Client;
 use tidelog_client::admin::TopicDescription;
 use tidelog_client::schemas::Setting;
+use tidelog_terminal::Failure;
 use tidelog_types::TopicName;
 use tidelog_types::schema::Compatibility;
-use tidelog_terminal::Failure;
 
 use crate::backup::schemas::SchemaIds;
 

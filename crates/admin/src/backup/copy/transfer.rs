@@ -6,14 +6,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use tidelog_types::batch::DECOMPRESSED_BYTES_MAX;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Compression, Delivery, Position, Producer};
-use tidelog_types::{Offset, PartitionId, TopicName};
-use tidelog_terminal::connection::offsets;
 use tidelog_terminal::Failure;
+use tidelog_terminal::connection::offsets;
 use tidelog_terminal::progress::Step;
 use tidelog_terminal::record::{Consumed, Input};
+use tidelog_types::batch::DECOMPRESSED_BYTES_MAX;
+use tidelog_types::{Offset, PartitionId, TopicName};
 
 use crate::backup::stored;
 use crate::backup::sums::Sums;

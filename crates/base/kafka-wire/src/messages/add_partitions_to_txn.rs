@@ -1,6 +1,6 @@
 //! `AddPartitionsToTxn`, versions 0 to 3. Only Kafka's brokers send the later ones.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     AddPartitionsToTxnRequest {

@@ -1,8 +1,8 @@
 //! `AlterClientQuotas`, versions 0 to 1.
 
-use tidelog_kafka_wire::messages::describe_client_quotas::EntityData;
-use tidelog_kafka_wire::Float;
-use tidelog_kafka_wire::schema::structs;
+use super::describe_client_quotas::EntityData;
+use crate::Float;
+use crate::schema::structs;
 
 structs! {
     AlterClientQuotasRequest {

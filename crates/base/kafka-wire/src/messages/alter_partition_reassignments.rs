@@ -1,6 +1,6 @@
 //! `AlterPartitionReassignments`, version 0.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     AlterPartitionReassignmentsRequest {

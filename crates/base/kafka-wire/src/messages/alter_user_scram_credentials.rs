@@ -1,7 +1,8 @@
 //! `AlterUserScramCredentials`, version 0.
 
 use bytes::Bytes;
-use tidelog_kafka_wire::schema::structs;
+
+use crate::schema::structs;
 
 structs! {
     AlterUserScramCredentialsRequest {

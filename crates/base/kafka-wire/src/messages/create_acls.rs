@@ -1,6 +1,6 @@
 //! `CreateAcls`, versions 0 to 3.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     CreateAclsRequest {

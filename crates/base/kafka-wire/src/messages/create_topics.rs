@@ -1,7 +1,7 @@
 //! `CreateTopics`, versions 0 to 7.
 
-use tidelog_kafka_wire::schema::structs;
-use tidelog_kafka_wire::{ApiKey, Message, Uuid};
+use crate::schema::structs;
+use crate::{ApiKey, Message, Uuid};
 
 structs! {
     CreateTopicsRequest {

@@ -1,6 +1,6 @@
 //! `DeleteAcls`, versions 0 to 3.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     DeleteAclsRequest {

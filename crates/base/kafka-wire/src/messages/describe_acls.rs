@@ -1,6 +1,6 @@
 //! `DescribeAcls`, versions 0 to 3.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     DescribeAclsRequest {

@@ -1,7 +1,7 @@
 //! `DescribeClientQuotas`, versions 0 to 1.
 
-use tidelog_kafka_wire::Float;
-use tidelog_kafka_wire::schema::structs;
+use crate::Float;
+use crate::schema::structs;
 
 structs! {
     DescribeClientQuotasRequest {

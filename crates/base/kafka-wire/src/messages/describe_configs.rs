@@ -1,7 +1,7 @@
 //! `DescribeConfigs`, versions 0 to 4.
 
-use tidelog_kafka_wire::old_fields::ConfigSource;
-use tidelog_kafka_wire::schema::structs;
+use crate::old_fields::ConfigSource;
+use crate::schema::structs;
 
 structs! {
     DescribeConfigsRequest {

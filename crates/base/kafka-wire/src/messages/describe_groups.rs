@@ -1,7 +1,8 @@
 //! `DescribeGroups`, versions 0 to 6.
 
 use bytes::Bytes;
-use tidelog_kafka_wire::schema::structs;
+
+use crate::schema::structs;
 
 structs! {
     DescribeGroupsRequest {

@@ -1,7 +1,7 @@
 //! `DescribeQuorum`, versions 0 to 2.
 
-use tidelog_kafka_wire::Uuid;
-use tidelog_kafka_wire::schema::structs;
+use crate::Uuid;
+use crate::schema::structs;
 
 structs! {
     DescribeQuorumRequest {

@@ -1,7 +1,7 @@
 //! `DescribeTopicPartitions`, version 0.
 
-use tidelog_kafka_wire::Uuid;
-use tidelog_kafka_wire::schema::structs;
+use crate::Uuid;
+use crate::schema::structs;
 
 structs! {
     DescribeTopicPartitionsRequest {

@@ -1,6 +1,6 @@
 //! `ElectLeaders`, versions 0 to 2.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     ElectLeadersRequest {

@@ -1,6 +1,6 @@
 //! `EndTxn`, versions 0 to 5.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     EndTxnRequest {

@@ -1,8 +1,8 @@
 //! `Fetch`, versions 4 to 17.
 
-use tidelog_kafka_wire::messages::produce::{LeaderIdAndEpoch, NodeEndpoint};
-use tidelog_kafka_wire::schema::structs;
-use tidelog_kafka_wire::{Records, Uuid};
+use super::produce::{LeaderIdAndEpoch, NodeEndpoint};
+use crate::schema::structs;
+use crate::{Records, Uuid};
 
 structs! {
     FetchRequest {

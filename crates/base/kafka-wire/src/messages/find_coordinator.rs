@@ -1,6 +1,6 @@
 //! `FindCoordinator`, versions 0 to 6.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     FindCoordinatorRequest {

@@ -1,6 +1,6 @@
 //! `Heartbeat`, versions 0 to 4.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     HeartbeatRequest {

@@ -1,6 +1,6 @@
 //! `IncrementalAlterConfigs`, versions 0 to 1.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     IncrementalAlterConfigsRequest {

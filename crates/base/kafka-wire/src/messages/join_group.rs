@@ -1,7 +1,8 @@
 //! `JoinGroup`, versions 0 to 9.
 
 use bytes::Bytes;
-use tidelog_kafka_wire::schema::structs;
+
+use crate::schema::structs;
 
 structs! {
     JoinGroupRequest {

@@ -1,6 +1,6 @@
 //! `ListConfigResources`, versions 0 to 1. Version 0 lists only client metrics.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     ListConfigResourcesRequest {

@@ -1,7 +1,7 @@
 //! `ListOffsets`, versions 0 to 9.
 
-use tidelog_kafka_wire::old_fields::ListedOffset;
-use tidelog_kafka_wire::schema::structs;
+use crate::old_fields::ListedOffset;
+use crate::schema::structs;
 
 structs! {
     ListOffsetsRequest {

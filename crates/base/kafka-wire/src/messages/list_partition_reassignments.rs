@@ -1,6 +1,6 @@
 //! `ListPartitionReassignments`, version 0.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     ListPartitionReassignmentsRequest {

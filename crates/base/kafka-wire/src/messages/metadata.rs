@@ -1,7 +1,7 @@
 //! `Metadata`, versions 0 to 13.
 
-use tidelog_kafka_wire::Uuid;
-use tidelog_kafka_wire::schema::structs;
+use crate::Uuid;
+use crate::schema::structs;
 
 structs! {
     MetadataRequest {

@@ -1,6 +1,6 @@
 //! `OffsetCommit`, versions 1 to 9.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     OffsetCommitRequest {

@@ -1,6 +1,6 @@
 //! `OffsetDelete`, version 0.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     OffsetDeleteRequest {

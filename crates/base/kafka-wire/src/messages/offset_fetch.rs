@@ -1,6 +1,6 @@
 //! `OffsetFetch`, versions 1 to 9.
 
-use tidelog_kafka_wire::schema::structs;
+use crate::schema::structs;
 
 structs! {
     OffsetFetchRequest {

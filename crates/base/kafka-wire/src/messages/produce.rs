@@ -1,7 +1,7 @@
 //! `Produce`, versions 3 to 13.
 
-use tidelog_kafka_wire::schema::structs;
-use tidelog_kafka_wire::{Records, Uuid};
+use crate::schema::structs;
+use crate::{Records, Uuid};
 
 structs! {
     ProduceRequest {

@@ -1,7 +1,8 @@
 //! `SaslAuthenticate`, versions 0 to 2.
 
 use bytes::Bytes;
-use tidelog_kafka_wire::schema::structs;
+
+use crate::schema::structs;
 
 structs! {
     SaslAuthenticateRequest {

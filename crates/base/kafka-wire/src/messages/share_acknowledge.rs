@@ -1,8 +1,8 @@
 //! `ShareAcknowledge`, versions 1 to 2.
 
-use tidelog_kafka_wire::messages::produce::{LeaderIdAndEpoch, NodeEndpoint};
-use tidelog_kafka_wire::Uuid;
-use tidelog_kafka_wire::schema::structs;
+use super::produce::{LeaderIdAndEpoch, NodeEndpoint};
+use crate::Uuid;
+use crate::schema::structs;
 
 structs! {
     ShareAcknowledgeRequest {

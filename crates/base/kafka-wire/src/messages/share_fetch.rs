@@ -1,9 +1,9 @@
 //! `ShareFetch`, versions 1 to 2.
 
-use tidelog_kafka_wire::messages::produce::{LeaderIdAndEpoch, NodeEndpoint};
-use tidelog_kafka_wire::messages::share_acknowledge::AcknowledgeTopic;
-use tidelog_kafka_wire::schema::structs;
-use tidelog_kafka_wire::{Records, Uuid};
+use super::produce::{LeaderIdAndEpoch, NodeEndpoint};
+use super::share_acknowledge::AcknowledgeTopic;
+use crate::schema::structs;
+use crate::{Records, Uuid};
 
 structs! {
     ShareFetchRequest {

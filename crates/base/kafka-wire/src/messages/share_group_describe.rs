@@ -1,7 +1,7 @@
 //! `ShareGroupDescribe`, version 1.
 
-use tidelog_kafka_wire::messages::consumer_group_describe::Assignment;
-use tidelog_kafka_wire::schema::structs;
+use super::consumer_group_describe::Assignment;
+use crate::schema::structs;
 
 structs! {
     ShareGroupDescribeRequest {

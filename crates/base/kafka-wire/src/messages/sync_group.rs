@@ -1,7 +1,8 @@
 //! `SyncGroup`, versions 0 to 5.
 
 use bytes::Bytes;
-use tidelog_kafka_wire::schema::structs;
+
+use crate::schema::structs;
 
 structs! {
     SyncGroupRequest {

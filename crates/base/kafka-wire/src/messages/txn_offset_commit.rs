@@ -1,7 +1,7 @@
 //! `TxnOffsetCommit`, versions 0 to 5.
 
-use tidelog_kafka_wire::messages::offset_commit::OffsetCommitResponseTopic;
-use tidelog_kafka_wire::schema::structs;
+use super::offset_commit::OffsetCommitResponseTopic;
+use crate::schema::structs;
 
 structs! {
     TxnOffsetCommitRequest {

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use tidelog_state::archive::ObjectId;
 use tidelog_state::ClusterId;
+use tidelog_state::archive::ObjectId;
 use tokio::sync::Semaphore;
 
 use crate::cache::{Cache, Download};

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use tidelog_remote::{Access, Block, Bucket, Error, MemoryStore, ObjectBuilder, RemoteLog, Request};
-use tidelog_state::archive::{Archive, Manifest, ObjectId, PartitionBackup};
+use tidelog_remote::{
+    Access, Block, Bucket, Error, MemoryStore, ObjectBuilder, RemoteLog, Request,
+};
 use tidelog_state::ClusterId;
+use tidelog_state::archive::{Archive, Manifest, ObjectId, PartitionBackup};
 use tidelog_types::batch::{SharedBatch, gap_batches};
 use tidelog_types::transaction::{AbortedSet, AbortedTransaction};
 use tidelog_types::{Offset, PartitionId, ProducerId, RaftGroupId, Term, Timestamp, TopicId};

@@ -6,8 +6,8 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, civil};
 use tidelog_types::Timestamp;
 
-use crate::{DURATION_UNITS, parse_duration};
 use super::epoch;
+use crate::{DURATION_UNITS, parse_duration};
 
 /// The start of the year 0, in Unix milliseconds.
 const YEAR_0_MS: i64 = -62_167_219_200_000;

@@ -3,9 +3,9 @@
 //!
 //! It sleeps until an account has a lack, and then runs rounds until that limit has been calm for a minute.
 
-mod usage;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,8 +18,8 @@ use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::clients::arbiter::usage::{Standing, Tally};
 use super::{Clients, Connection};
+use crate::clients::arbiter::usage::{Standing, Tally};
 use crate::limits::fair::{ClientName, Sharing, bit};
 use crate::{Account, Limit, LimitLog};
 

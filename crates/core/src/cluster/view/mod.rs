@@ -18,17 +18,17 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use prost::Message;
-use tidelog_proto::v1;
 use tidelog_metadata::Machine;
+use tidelog_proto::v1;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogIndex, LogPosition, Term};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-pub(crate) use rows::{describe_address, describe_configs};
 use crate::environment::Environment;
 use crate::maps::{Map, MemoryMap, OpenMap};
+pub(crate) use rows::{describe_address, describe_configs};
 
 const FORMAT: u32 = 1;
 const META: &[u8] = b"meta";

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use prost::Message;
-use tidelog_proto::v1;
 use tidelog_metadata::{Broker, ConfigScope, ConfigSource, Machine, ScopedConfig, Topic};
+use tidelog_proto::v1;
 
 use super::{BROKERS, CLUSTER, TOPICS};
 use crate::maps::Put;
@@ -93,8 +93,8 @@ pub(crate) fn describe_configs(machine: &Machine, scope: ConfigScope) -> Vec<v1:
 }
 
 fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
-    let partition = |(number, partition): (usize, &tidelog_metadata::Partition)| {
-        v1::PartitionDescription {
+    let partition =
+        |(number, partition): (usize, &tidelog_metadata::Partition)| v1::PartitionDescription {
             partition: number as u32,
             leader: partition.leader.map(|leader| {
                 v1::LeaderHint::new(leader.node.broker, None, leader.term.to_leader_epoch())
@@ -104,8 +104,7 @@ fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
             out_of_sync_replicas: Vec::new(),
             leaving_replicas: partition.leaving.iter().map(|one| one.node.broker.0).collect(),
             joining_replicas: joining(machine, partition),
-        }
-    };
+        };
     v1::TopicDescription {
         name: topic.name.to_string(),
         id: topic.id.to_string(),

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tidelog_log::disk::OsDisk;
 use tidelog_log::flusher::InlineFlusher;
-use tidelog_raft::{InlineExecutor, SystemClock, TcpConnector};
 use tidelog_metadata::{BrokerSpec, Command};
+use tidelog_raft::{InlineExecutor, SystemClock, TcpConnector};
 use tidelog_state::ClusterId;
 use tidelog_types::{BrokerId, FeatureLevel, Incarnation, Timestamp, TopicId};
 

@@ -18,22 +18,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_metadata::plan::{Facts, Goals, Mark, Proposal, next_moves, worst_loss};
+use tidelog_metadata::{
+    BalancerMode, Command, Machine, Outcome, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX,
+};
 use tidelog_proto::v1::Error;
 use tidelog_raft::Role;
-use tidelog_metadata::plan::{Facts, Goals, Mark, Proposal, next_moves, worst_loss};
-use tidelog_metadata::{BalancerMode, Command, Machine, Outcome, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX};
 use tidelog_types::{BrokerId, TopicId};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use self::growth::Growth;
+pub(crate) use self::policy::Policy;
 use self::progress::Progress;
+pub(crate) use self::report::{describe_shortfall, mode_warning};
 use crate::Core;
 use crate::cluster::balancer_report::Report;
 use crate::cluster::{Cluster, unexpected};
 use crate::request::task_failed;
-pub(crate) use self::policy::Policy;
-pub(crate) use self::report::{describe_shortfall, mode_warning};
 
 /// How often the controller notes the situation.
 const TICK: Duration = Duration::from_millis(500);

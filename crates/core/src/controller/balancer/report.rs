@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use tidelog_proto::v1::ReplicaCopy;
 use tidelog_metadata::plan::{Obstacle, Shortfall};
 use tidelog_metadata::{BalancerMode, ClusterSetting, Machine, MoveReason};
+use tidelog_proto::v1::ReplicaCopy;
 use tidelog_types::{BrokerId, RaftGroupId, plural};
 
 use super::progress::{Hindrance, Progress};

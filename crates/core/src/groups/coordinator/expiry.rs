@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tidelog_metadata::{Machine, TopicState};
 use tidelog_raft::{CommandError, Coordinator, GroupChange};
 use tidelog_state::group::{Command, Group, OffsetChange};
-use tidelog_metadata::{Machine, TopicState};
 use tidelog_types::{GroupName, RaftGroupId, Term, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
@@ -18,9 +18,9 @@ use super::kafka::Retention;
 use super::roster::Roster;
 use super::sessions::Awaited;
 use super::{kafka, new_partitions};
+use crate::Core;
 use crate::cluster::Cluster;
 use crate::coordinator::{LocalCoordinator, coordinators};
-use crate::Core;
 
 /// How often running groups are checked. A shorter interval costs more CPU. A longer one delays member
 /// expiry and the assignment of new topics.

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tidelog_metadata::{Machine, Topic, TopicState};
 use tidelog_raft::GroupChange;
 use tidelog_state::group::Group;
-use tidelog_metadata::{Machine, Topic, TopicState};
 use tidelog_types::{GroupName, TopicId, TopicName};
 
 use crate::coordinator::resolve::compile;

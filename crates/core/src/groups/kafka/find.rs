@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tidelog_text::{Endpoint, ListenerId};
 use tidelog_types::{BrokerId, ErrorCode};
 use tokio::time::Instant;
-use tidelog_text::{Endpoint, ListenerId};
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::route::Failure;

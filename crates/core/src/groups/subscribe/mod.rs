@@ -15,9 +15,9 @@ mod task;
 
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, unfold};
+use tidelog_metadata::RACK_BYTES_MAX;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, OffsetBound, SubscribeOpen, SubscribeRequest, SubscribeResponse};
-use tidelog_metadata::RACK_BYTES_MAX;
 use tidelog_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 

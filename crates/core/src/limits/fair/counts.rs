@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::{Limit, limits};
 
 #[derive(Debug)]
-pub(crate) struct Counts(Vec<Option<Pool>>);
+pub struct Counts(Vec<Option<Pool>>);
 
 impl Counts {
     pub(crate) fn new(config: &Config) -> Self {
@@ -13,7 +13,7 @@ impl Counts {
         Self(Limit::ALL.iter().map(pool).collect())
     }
 
-    pub(crate) fn of(&self, limit: Limit) -> &Pool {
+    pub fn of(&self, limit: Limit) -> &Pool {
         self.0[limit as usize].as_ref().expect("the limit counts calls")
     }
 }

@@ -27,7 +27,7 @@ pub use self::pool::Pool;
 
 /// How the clients share a limit. Every [`Limit`](super::Limit) must say so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sharing {
+pub enum Sharing {
     /// Connections or calls, which last as long as the client likes.
     Count,
     /// Memory that is released only when the client sends, reads or disconnects.

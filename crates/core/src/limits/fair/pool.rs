@@ -53,7 +53,7 @@ impl Pool {
     }
 
     /// Reserves `amount` even beyond the limit.
-    pub(crate) fn reserve_anyway(&self, account: &Arc<Account>, amount: usize) -> Reservation {
+    pub fn reserve_anyway(&self, account: &Arc<Account>, amount: usize) -> Reservation {
         let mut reservation = self.empty(account);
         reservation.resize(amount);
         reservation
@@ -61,7 +61,7 @@ impl Pool {
 
     /// Reserves `wanted` bytes, or fewer if the pool is low. Up to `least` bytes are granted even if it is
     /// exhausted, so that every caller makes progress. Each caller can therefore exceed the pool by `least`.
-    pub(crate) fn reserve_up_to(
+    pub fn reserve_up_to(
         &self,
         account: &Arc<Account>,
         wanted: usize,
@@ -72,7 +72,7 @@ impl Pool {
 
     /// The size that [`Self::reserve_up_to`] would grant: a quarter of the free bytes, so that one read
     /// cannot starve the next.
-    pub(crate) fn share(&self, account: &Account, wanted: usize, least: usize) -> usize {
+    pub fn share(&self, account: &Account, wanted: usize, least: usize) -> usize {
         let (max, free) = (self.budget.limit(), self.free(account));
         let granted = wanted.min((free / 4).max(least));
         let enough = wanted.min(max / SHRUNK_DIVISOR);
@@ -83,12 +83,12 @@ impl Pool {
     }
 
     /// Whether nothing is left for `account`.
-    pub(crate) fn is_exhausted_for(&self, account: &Account) -> bool {
+    pub fn is_exhausted_for(&self, account: &Account) -> bool {
         self.free(account) == 0
     }
 
     /// The budget, for its totals and for the released functions that know no account.
-    pub(crate) const fn budget(&self) -> &Arc<Budget> {
+    pub const fn budget(&self) -> &Arc<Budget> {
         &self.budget
     }
 

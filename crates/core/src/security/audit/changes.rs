@@ -11,16 +11,16 @@ use crate::{Error, Session};
 
 /// One item of an administrative request.
 #[derive(Clone, Debug)]
-pub(crate) struct Change {
-    pub(crate) action: &'static str,
-    pub(crate) resource: String,
+pub struct Change {
+    pub action: &'static str,
+    pub resource: String,
     detail: String,
 }
 
 impl Change {
     /// A change to the resource `name` of type `kind`, such as `Topic`. The name and the detail come
     /// from the client, so they are truncated.
-    pub(crate) fn new(
+    pub fn new(
         action: &'static str,
         kind: &str,
         name: impl Display,
@@ -30,11 +30,11 @@ impl Change {
         Self { action, resource, detail: format!("{:.1024}", detail.to_string()) }
     }
 
-    pub(crate) fn topic(action: &'static str, name: &str, detail: impl Display) -> Self {
+    pub fn topic(action: &'static str, name: &str, detail: impl Display) -> Self {
         Self::new(action, "Topic", name, detail)
     }
 
-    pub(crate) fn cluster(action: &'static str, detail: impl Display) -> Self {
+    pub fn cluster(action: &'static str, detail: impl Display) -> Self {
         Self { resource: "Cluster".to_owned(), ..Self::new(action, "", "", detail) }
     }
 }
@@ -59,7 +59,7 @@ impl Session {
     }
 
     /// Runs `call`, which makes all of `changes` or none, and audits them.
-    pub(crate) async fn audited<T>(
+    pub async fn audited<T>(
         &self,
         changes: impl IntoIterator<Item = Change>,
         call: impl Future<Output = Result<T, Error>>,
@@ -71,7 +71,7 @@ impl Session {
     }
 
     /// Records changes that a task of this broker has made without a client's request.
-    pub(crate) fn audit_own(&self, changes: Vec<Change>) {
+    pub fn audit_own(&self, changes: Vec<Change>) {
         if self.core.authorization() != AuthorizationMode::Off {
             PendingChanges { session: self, changes }.finish(|_| None);
         }

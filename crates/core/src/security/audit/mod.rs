@@ -7,7 +7,7 @@
 //! Clients cause failures at will, so those cannot crowd out the administrative `changes`: repeats
 //! are only counted, and half of the queue is reserved for changes.
 
-pub(crate) mod changes;
+pub mod changes;
 mod event;
 pub(crate) mod requests;
 

@@ -1,7 +1,7 @@
 //! Describes the administrative requests for the audit log.
 
-use tidelog_proto::v1::{self, Error};
 use tidelog_metadata::SecurityChange;
+use tidelog_proto::v1::{self, Error};
 
 use super::changes::Change;
 use crate::Session;

@@ -2,10 +2,15 @@
 
 use std::sync::Arc;
 
-use tidelog_proto::v1::{CheckAclRequest, CheckAclResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, ListAclsRequest, ListAclsResponse};
 use tidelog_metadata::{SecurityChange, SecurityTables};
+use tidelog_proto::v1::{
+    CheckAclRequest, CheckAclResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest,
+    DeleteAclsResponse, ListAclsRequest, ListAclsResponse,
+};
 use tidelog_types::AUDIT_TOPIC;
-use tidelog_types::acl::{Acl, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, validate_principal};
+use tidelog_types::acl::{
+    Acl, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, validate_principal,
+};
 
 use crate::auth::Operation;
 use crate::request::{at_most, task_failed};
@@ -13,7 +18,7 @@ use crate::security::policy::{Action, Decision, Subject, decide, is_admin};
 use crate::{Error, Session, invalid, limits};
 
 /// The change that creates `acl`, if it is valid for a new rule.
-pub(crate) fn add_acl(acl: tidelog_proto::v1::Acl) -> Result<SecurityChange, Error> {
+pub fn add_acl(acl: tidelog_proto::v1::Acl) -> Result<SecurityChange, Error> {
     let acl = Acl::try_from(acl)?;
     acl.validate_new().map_err(|err| invalid(err.to_string()))?;
     Ok(SecurityChange::AddAcl(acl))

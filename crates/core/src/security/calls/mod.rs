@@ -4,7 +4,7 @@
 //! with every live broker. So a client can use a new credential on any broker as soon as the call
 //! returns, and a revoked one on none.
 
-pub(crate) mod acls;
+pub mod acls;
 mod quotas;
 mod status;
 mod tokens;

@@ -1,7 +1,9 @@
 //! Sets and lists quotas.
 
-use tidelog_proto::v1::{ListQuotasRequest, ListQuotasResponse, Quota, SetQuotasRequest, SetQuotasResponse};
 use tidelog_metadata::SecurityChange;
+use tidelog_proto::v1::{
+    ListQuotasRequest, ListQuotasResponse, Quota, SetQuotasRequest, SetQuotasResponse,
+};
 use tidelog_types::user::QuotaKey;
 
 use crate::auth::Operation;

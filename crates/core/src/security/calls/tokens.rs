@@ -1,8 +1,11 @@
 //! Creates, lists and deletes API tokens.
 
 use tidelog_auth::token::{ApiToken, parse_id};
-use tidelog_proto::v1::{self, CreateTokenRequest, CreateTokenResponse, DeleteTokenRequest, DeleteTokenResponse, ListTokensRequest, ListTokensResponse};
 use tidelog_metadata::{SecurityChange, Token};
+use tidelog_proto::v1::{
+    self, CreateTokenRequest, CreateTokenResponse, DeleteTokenRequest, DeleteTokenResponse,
+    ListTokensRequest, ListTokensResponse,
+};
 use tidelog_types::{ErrorCode, Timestamp};
 
 use super::users::require_user;

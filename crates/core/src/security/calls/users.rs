@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::BoxFuture;
 use tidelog_auth::{jwt, scram, token};
-use tidelog_proto::v1::{CreateUserRequest, CreateUserResponse, DeleteUserRequest, DeleteUserResponse, ListUsersRequest, ListUsersResponse, ScramCredential, SetPasswordRequest, SetPasswordResponse, User};
 use tidelog_metadata::{SecurityChange, SecurityTables};
+use tidelog_proto::v1::{
+    CreateUserRequest, CreateUserResponse, DeleteUserRequest, DeleteUserResponse, ListUsersRequest,
+    ListUsersResponse, ScramCredential, SetPasswordRequest, SetPasswordResponse, User,
+};
 use tidelog_types::ErrorCode;
 use tidelog_types::user::{QuotaKey, ScramMechanism, ScramVerifier};
 
@@ -61,11 +64,11 @@ impl Session {
     }
 
     /// Fails unless the user exists, and the caller may delete it. Brings the metadata up to date.
-    pub(crate) async fn check_user_deletion(&self, name: &str) -> Result<(), Error> {
+    pub async fn check_user_deletion(&self, name: &str) -> Result<(), Error> {
         require_user(&*self.tables_to_change(Operation::Alter).await?, name)
     }
 
-    pub(crate) async fn handle_delete_user(
+    pub async fn handle_delete_user(
         &self,
         request: DeleteUserRequest,
     ) -> Result<DeleteUserResponse, Error> {

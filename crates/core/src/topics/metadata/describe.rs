@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_proto::v1::{Broker, BrokerSoftware, TopicDescription};
 use tidelog_metadata::Machine;
+use tidelog_proto::v1::{Broker, BrokerSoftware, TopicDescription};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::{BrokerId, PartitionId, RaftGroupId, TopicId};
 

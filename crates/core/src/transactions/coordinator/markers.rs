@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_state::group;
 use tidelog_metadata::TopicState;
+use tidelog_state::group;
 use tidelog_state::transaction::Participant;
 use tidelog_types::BrokerId;
 use tidelog_types::transaction::Marker;

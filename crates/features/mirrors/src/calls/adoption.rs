@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_proto::v1::RejoinedTopic;
+use tidelog_core::Error;
 use tidelog_metadata::{ConfigScope, MirrorChange, MirrorSettings, Section};
+use tidelog_proto::v1::RejoinedTopic;
 use tidelog_types::TopicId;
 use tidelog_types::inventory::{Kind, Path};
 use tracing::info;
-use tidelog_core::Error;
 
 use super::divergence::{Pair, Verdict};
 use crate::ledger::{self, Entries};

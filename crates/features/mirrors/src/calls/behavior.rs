@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use futures_util::stream::{self, StreamExt};
+use tidelog_core::Error;
 use tidelog_kafka_wire::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
 use tidelog_types::Offset;
 use tidelog_types::batch::{BATCH_BYTES_MAX, BatchError, BatchKind, Info};
-use tidelog_core::Error;
 
 use crate::link::Link;
 use crate::source::{Bound, Fetched, Layout, Located, Wanted, fetch, list_offsets, one_line};
@@ -91,8 +91,7 @@ fn of_config(config: &SourceConfig, all: &[SourceConfig], replicas: usize) -> Op
 }
 
 fn is_default(name: &str, value: &str) -> bool {
-    tidelog_metadata::ConfigSpec::find(name)
-        .is_some_and(|spec| spec.default_value() == value)
+    tidelog_metadata::ConfigSpec::find(name).is_some_and(|spec| spec.default_value() == value)
 }
 
 /// Reads the oldest and the newest batch of the topic's longest partition.

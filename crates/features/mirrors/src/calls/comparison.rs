@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use tidelog_core::Error;
+use tidelog_core::partition::{LogReader, is_visible, wait_until_readable};
 use tidelog_proto::v1::{OneSidedKey, VerifyMirrorRequest, VerifyMirrorResponse};
 use tidelog_raft::Partition;
 use tidelog_types::Offset;
 use tidelog_types::transaction::Isolation;
 use tokio::time::sleep;
-use tidelog_core::Error;
-use tidelog_core::partition::{LogReader, is_visible, wait_until_readable};
 
 use crate::link::Link;
 use crate::records::{Digest, Page, digests};

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
-use tidelog_proto::v1::{CreateMirrorRequest, CreateMirrorResponse, RejoinedTopic};
-use tidelog_metadata::{MirrorChange, MirrorSettings};
-use tidelog_types::inventory::Kind;
-use tidelog_types::{ErrorCode, plural};
-use tracing::info;
 use tidelog_core::auth::Operation;
 use tidelog_core::config::AuthorizationMode;
 use tidelog_core::request::at_most;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, Session, invalid};
+use tidelog_metadata::{MirrorChange, MirrorSettings};
+use tidelog_proto::v1::{CreateMirrorRequest, CreateMirrorResponse, RejoinedTopic};
+use tidelog_types::inventory::Kind;
+use tidelog_types::{ErrorCode, plural};
+use tracing::info;
 
 use super::adoption::Adoption;
 use super::existing::Existing;
@@ -21,7 +21,9 @@ use crate::link::Link;
 use crate::omissions::Omission;
 use crate::source::{Layout, Registry, Source, failed};
 use crate::sync::selection::Selection;
-use crate::sync::{Pass, Run, Step, acls, failure, pattern, security, source_groups, subjects, topics};
+use crate::sync::{
+    Pass, Run, Step, acls, failure, pattern, security, source_groups, subjects, topics,
+};
 
 const PATTERN_BYTES_MAX: usize = 16 << 10;
 

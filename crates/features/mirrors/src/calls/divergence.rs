@@ -4,13 +4,16 @@
 //! It can if both agree up to the end of the copy, and it ends at or before the first offset that the promoted
 //! cluster has given to its own producers. Records inside the failover gap then exist only here.
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
-use tidelog_kafka_wire::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
-use tidelog_proto::v1::{MirrorPartition, MirrorTopic, OffsetRange, RejoinedTopic, VerifyMirrorRequest, VerifyMirrorResponse};
-use tidelog_metadata::Machine;
-use tidelog_types::TopicId;
 use tidelog_core::Error;
+use tidelog_core::features::Internals;
+use tidelog_kafka_wire::messages::describe_configs::DescribeConfigsResourceResult as SourceConfig;
+use tidelog_metadata::Machine;
+use tidelog_proto::v1::{
+    MirrorPartition, MirrorTopic, OffsetRange, RejoinedTopic, VerifyMirrorRequest,
+    VerifyMirrorResponse,
+};
+use tidelog_types::TopicId;
 
 use super::verify;
 use crate::link::Link;

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use tidelog_proto::v1::{ExportToMirrorRequest, MirrorPartition, MirrorTopic, OffsetRange};
+use tidelog_core::Error;
 use tidelog_metadata::{Command, MirrorChange, TopicMode};
+use tidelog_proto::v1::{ExportToMirrorRequest, MirrorPartition, MirrorTopic, OffsetRange};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::{ErrorCode, TopicId};
-use tidelog_core::Error;
 
 use super::adoption::Adoption;
 use super::divergence::{Pair, Verdict, another_history, compare};

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
-use tidelog_metadata::{MirrorChange, MoveReport};
-use tracing::warn;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::{Core, Error, invalid, limits};
+use tidelog_metadata::{MirrorChange, MoveReport};
+use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
+use tracing::warn;
 
 use super::gap_crossing::move_groups;
 use super::{names, report, select};
 use crate::link::{self, find};
+use crate::move_reports::to_proto;
 use crate::omissions::{self, Omission};
 use crate::status;
 use crate::sync::rewinds;
-use crate::move_reports::to_proto;
 
 pub(super) async fn fail_over(
     core: &Arc<Core>,

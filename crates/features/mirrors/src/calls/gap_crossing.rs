@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_core::features::Internals;
+use tidelog_core::{Core, Error, limits};
 use tidelog_proto::v1::commit_offsets_result::Result as Committed;
 use tidelog_proto::v1::{self, MirrorPartition, MirrorTopic, OffsetCommit};
-use tidelog_core::{Core, Error, limits};
 
 pub(super) async fn move_groups(core: &Arc<Core>, topics: &[MirrorTopic]) -> Result<(), Error> {
     let topics = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.name, topic)));

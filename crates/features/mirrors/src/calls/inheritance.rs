@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_proto::v1::{self, ExportToMirrorRequest};
-use tidelog_metadata::{Ledger, MirrorChange, MirrorSettings, Section, SecurityChange, SecurityTables};
 use tidelog_core::Error;
+use tidelog_metadata::{
+    Ledger, MirrorChange, MirrorSettings, Section, SecurityChange, SecurityTables,
+};
+use tidelog_proto::v1::{self, ExportToMirrorRequest};
 
 use crate::ledger;
 use crate::link::{Link, find};

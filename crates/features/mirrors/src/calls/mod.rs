@@ -20,16 +20,16 @@ mod verify;
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
-use tidelog_proto::v1::{self, MirrorAction};
-use tidelog_metadata::{Machine, MirrorChange, MirrorSettings};
-use tidelog_types::TopicId;
-use tracing::info;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::cluster::Cluster;
+use tidelog_core::features::Internals;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::topics::changes::find_topic;
 use tidelog_core::{Error, Session, invalid};
+use tidelog_metadata::{Machine, MirrorChange, MirrorSettings};
+use tidelog_proto::v1::{self, MirrorAction};
+use tidelog_types::TopicId;
+use tracing::info;
 
 pub(crate) use self::create::create;
 pub(crate) use self::promote::promote;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_proto::v1::{self, MirrorTopic, RejoinMirrorRequest};
+use tidelog_core::Error;
 use tidelog_metadata::MirrorSettings;
+use tidelog_proto::v1::{self, MirrorTopic, RejoinMirrorRequest};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::{AUDIT_TOPIC, TopicId};
-use tidelog_core::Error;
 
 use super::settings_from_proto;
 use crate::link::{Link, find};

@@ -5,25 +5,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tidelog_proto::v1::{MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse, SetTopicModeRequest};
+use tidelog_core::cluster::Cluster;
+use tidelog_core::cluster::route::{Policy, Repeat, is_temporary};
+use tidelog_core::{Core, Error, Session, invalid};
 use tidelog_metadata::MirrorChange;
+use tidelog_proto::v1::{
+    MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse, SetTopicModeRequest,
+};
 use tidelog_types::acl::{AclOperation, Permission, ResourceType};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::time::Instant;
 use tracing::info;
-use tidelog_core::cluster::Cluster;
-use tidelog_core::cluster::route::{Policy, Repeat, is_temporary};
-use tidelog_core::{Core, Error, Session, invalid};
 
 use super::failover::fail_over;
 use super::readiness::compare;
 use super::{audit, begin, check_consent, names, report, select};
 use crate::link::{Link, find};
+use crate::move_reports;
 use crate::omissions::{self, Omission};
 use crate::source::failed;
 use crate::status::{self, STOPPED};
 use crate::sync::{Job, Pass, failure};
-use crate::move_reports;
 
 /// How long the end of a source's log must stand still, if the source cannot be made read-only.
 const QUIET_MS: u64 = 10_000;

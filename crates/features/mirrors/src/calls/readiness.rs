@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
-use tidelog_proto::v1::{MirrorPartition, MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse};
-use tidelog_types::Offset;
-use tidelog_types::inventory::Kind;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::{Core, Error};
+use tidelog_proto::v1::{
+    MirrorPartition, MirrorTopic, PromoteMirrorRequest, PromoteMirrorResponse,
+};
+use tidelog_types::Offset;
+use tidelog_types::inventory::Kind;
 
 use super::select;
 use crate::link::{Link, find};

@@ -4,9 +4,9 @@
 //! adds the topics to it.
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use tidelog_proto::v1::{self, RejoinMirrorRequest, RejoinMirrorResponse};
-use tidelog_metadata::MirrorSettings;
 use tidelog_core::{Error, Session};
+use tidelog_metadata::MirrorSettings;
+use tidelog_proto::v1::{self, RejoinMirrorRequest, RejoinMirrorResponse};
 
 use super::adoption::Adoption;
 use super::create::check_settings;

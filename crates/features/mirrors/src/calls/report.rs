@@ -1,17 +1,17 @@
 //! The report of a promotion or a failover.
 
+use tidelog_core::cluster::Cluster;
 use tidelog_core::features::Internals;
-use tidelog_proto::v1::{self, MirrorTopic, PromoteMirrorRequest};
+use tidelog_core::{Core, Error};
 use tidelog_metadata::{Machine, MoveReport};
+use tidelog_proto::v1::{self, MirrorTopic, PromoteMirrorRequest};
 use tidelog_types::inventory::Path;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Timestamp, TopicId};
-use tidelog_core::cluster::Cluster;
-use tidelog_core::{Core, Error};
 
-use crate::{MirrorRuntime, status, move_reports};
 use crate::omissions::Omission;
 use crate::sync::DEFINITIONS_INTERVAL;
+use crate::{MirrorRuntime, move_reports, status};
 
 /// The stored reports of a mirror, oldest first.
 pub(super) fn stored(machine: &Machine, mirror: &str) -> Vec<v1::MoveReport> {

@@ -1,17 +1,17 @@
 //! The calls that a Tidelog cluster serves as the source of a mirror or of `topic copy`.
 
-use tidelog_core::features::Internals;
-use tidelog_proto::v1;
-use tidelog_metadata::{Command, Machine, Topic};
-use tidelog_state::partition::WriteMode;
-use tidelog_types::{ErrorCode, TopicId};
-use tracing::info;
 use tidelog_core::auth::{Operation, Resource};
-use tidelog_queues::calls::mirrored::Topology;
+use tidelog_core::features::Internals;
 use tidelog_core::request::at_most;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::topics::changes::find_topic;
 use tidelog_core::{Error, Session, invalid};
+use tidelog_metadata::{Command, Machine, Topic};
+use tidelog_proto::v1;
+use tidelog_queues::calls::mirrored::Topology;
+use tidelog_state::partition::WriteMode;
+use tidelog_types::{ErrorCode, TopicId};
+use tracing::info;
 
 use crate::link::{find, propose};
 use crate::source::one_line;

@@ -4,14 +4,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
+use tidelog_core::cluster::route::{Policy, Repeat, is_temporary};
+use tidelog_core::features::Internals;
+use tidelog_core::partition::led_partition;
+use tidelog_core::{Error, Session, invalid};
 use tidelog_proto::v1::{VerifyMirrorRequest, VerifyMirrorResponse};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::time::Instant;
-use tidelog_core::cluster::route::{Policy, Repeat, is_temporary};
-use tidelog_core::partition::led_partition;
-use tidelog_core::{Error, Session, invalid};
 
 use super::comparison::Comparison;
 use super::{begin, select};

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_types::{PartitionId, RaftGroupId, Term};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
 use tidelog_core::cluster::Cluster;
 use tidelog_core::partition::{Need, Serving, serving};
 use tidelog_core::{Core, Error, limits};
+use tidelog_types::{PartitionId, RaftGroupId, Term};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 
 use super::cursor::Cursor;
 use super::policies;

@@ -8,23 +8,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_core::features::Internals;
+use tidelog_core::limits::Backoff;
+use tidelog_core::partition::{
+    Serving, append_mirrored, batch_at, propose_error, wait_until_readable,
+};
+use tidelog_core::{Core, Error};
 use tidelog_kafka_wire::messages::fetch::PartitionData;
-use tidelog_raft::Partition;
 use tidelog_metadata::Section;
+use tidelog_raft::Partition;
 use tidelog_state::partition::{ModeCommand, SourceCheckpoint};
 use tidelog_types::batch::Batch;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, Offset, Term, Timestamp, TopicName};
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
-use tidelog_core::limits::Backoff;
-use tidelog_core::partition::{Serving, append_mirrored, batch_at, propose_error, wait_until_readable};
-use tidelog_core::{Core, Error};
 
-use crate::MirrorRuntime;
 use super::decisions::{OutOfRange, confirms_anchor, is_older, trim_offset};
 use super::page::decided_end;
 use super::{Digest, Observation, Page, digests};
+use crate::MirrorRuntime;
 use crate::link::Link;
 use crate::seeds::LocalSeed;
 use crate::source::{Fetched, Located, failed, says_gone};
@@ -89,7 +91,8 @@ impl Position {
 impl Cursor {
     pub(super) fn new(core: &Arc<Core>, serving: &Serving, revision: u64, source_id: u128) -> Self {
         let partition = serving.partition().clone();
-        let earlier = core.runtime::<MirrorRuntime>().observations.locked().get(&partition.group()).cloned();
+        let earlier =
+            core.runtime::<MirrorRuntime>().observations.locked().get(&partition.group()).cloned();
         let mut seen = earlier.unwrap_or_default();
         seen.caught_up = seen.caught_up.max(partition.write_state().source.caught_up);
         Self {
@@ -210,7 +213,11 @@ impl Cursor {
             self.due = Instant::now() + self.backoff.next_delay();
             self.seen.set_problem(error.message);
         }
-        self.core.runtime::<MirrorRuntime>().observations.locked().insert(self.partition.group(), self.seen.clone());
+        self.core
+            .runtime::<MirrorRuntime>()
+            .observations
+            .locked()
+            .insert(self.partition.group(), self.seen.clone());
     }
 
     /// Fails with `problem`, and stops the partition if the source insists.

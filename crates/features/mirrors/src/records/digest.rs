@@ -2,11 +2,11 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use tidelog_types::Offset;
-use tidelog_types::batch::{self, BatchError, Record, SharedBatch};
 use tidelog_core::limits::DECOMPRESSED_BYTES_MAX;
 use tidelog_core::partition::{decode, invalid_batch};
 use tidelog_core::{Core, Error};
+use tidelog_types::Offset;
+use tidelog_types::batch::{self, BatchError, Record, SharedBatch};
 
 /// A record's offset, and a hash of its timestamp, key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,10 +19,7 @@ pub(crate) struct Digest {
 }
 
 /// Returns the digests of all records in `batches`, in order.
-pub(crate) async fn digests(
-    core: &Core,
-    batches: Vec<SharedBatch>,
-) -> Result<Vec<Digest>, Error> {
+pub(crate) async fn digests(core: &Core, batches: Vec<SharedBatch>) -> Result<Vec<Digest>, Error> {
     decode(core, batches, digest_all).await?.map_err(invalid_batch)
 }
 

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_core::features::Internals;
 use bytes::Bytes;
-use tidelog_kafka_wire::messages::fetch::{AbortedTransaction, PartitionData};
-use tidelog_types::Offset;
-use tidelog_types::batch::{self, BATCH_BYTES_MAX, Batch, BatchError, BatchView, Origin, SharedBatch};
+use tidelog_core::features::Internals;
 use tidelog_core::limits::DECOMPRESSED_BYTES_MAX;
 use tidelog_core::partition::decompress_large;
 use tidelog_core::{Core, Error};
+use tidelog_kafka_wire::messages::fetch::{AbortedTransaction, PartitionData};
+use tidelog_types::Offset;
+use tidelog_types::batch::{
+    self, BATCH_BYTES_MAX, Batch, BatchError, BatchView, Origin, SharedBatch,
+};
 
-use crate::MirrorRuntime;
 use super::{Digest, digests};
+use crate::MirrorRuntime;
 
 /// The position of the magic byte, which is the same in all record formats.
 const MAGIC_AT: usize = 16;

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_core::cluster::Cluster;
+use tidelog_core::{Core, Error};
 use tidelog_kafka_wire::code;
 use tidelog_metadata::{ConfigScope, Machine};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, PartitionId, RaftGroupId};
 use tokio::time::sleep;
 use tracing::debug;
-use tidelog_core::cluster::Cluster;
-use tidelog_core::{Core, Error};
 
 use crate::link::Link;
 use crate::sync::configs::{self, Resource};

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::future::{FutureExt, join_all};
+use tidelog_core::Error;
+use tidelog_core::features::Internals;
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::BATCH_BYTES_MAX;
 use tokio::time::{sleep, sleep_until, timeout};
-use tidelog_core::Error;
 
-use crate::MirrorRuntime;
 use super::cursor::{Cursor, Position};
+use crate::MirrorRuntime;
 use crate::link::Link;
 use crate::source::{Connection, FetchSession, Fetched, Located, Wanted, fetch};
 

@@ -5,21 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use tidelog_core::features::Internals;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::FutureExt;
+use tidelog_core::features::Internals;
+use tidelog_core::limits::{MIRROR_RESPONSE_BYTES_MAX, MIRROR_RESPONSE_ELEMENTS_MAX};
+use tidelog_core::{Core, Error};
 use tidelog_kafka_wire::messages::{ApiVersionsRequest, MetadataRequest};
-use tidelog_kafka_wire::{ApiKey, Call, DecodeError, Frame, decode_response_within, encode_request};
+use tidelog_kafka_wire::{
+    ApiKey, Call, DecodeError, Frame, decode_response_within, encode_request,
+};
 use tidelog_raft::{BoxedIo, Connector};
 use tidelog_types::ErrorCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
-use tidelog_core::limits::{MIRROR_RESPONSE_BYTES_MAX, MIRROR_RESPONSE_ELEMENTS_MAX};
-use tidelog_core::{Core, Error};
 
-use crate::MirrorRuntime;
 use super::{Source, check, failed, sasl};
+use crate::MirrorRuntime;
 
 const CLIENT_ID: &str = "tidelog-mirror";
 /// How long a source may send nothing while a response is due.
@@ -120,10 +122,7 @@ impl Connection {
         })
     }
 
-    pub(crate) async fn call<C: Call>(
-        &mut self,
-        request: &C,
-    ) -> Result<C::Response, Error> {
+    pub(crate) async fn call<C: Call>(&mut self, request: &C) -> Result<C::Response, Error> {
         let version = self.version(C::API)?;
         Ok(self.call_in(version, request).await?.0)
     }

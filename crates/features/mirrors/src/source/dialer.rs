@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_core::outbound::Dialer;
 use tidelog_raft::Connector;
 use tidelog_tls::{ClientTls, KeyFiles};
-use tidelog_core::outbound::Dialer;
 
 use super::file::TlsFiles;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tidelog_core::Error;
 use tidelog_kafka_wire::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use tidelog_kafka_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use tidelog_kafka_wire::messages::{FetchRequest, ListOffsetsRequest};
@@ -10,7 +11,6 @@ use tidelog_kafka_wire::{ApiKey, code};
 use tidelog_state::partition::MIRROR_OFFSET_MAX;
 use tidelog_types::Offset;
 use tokio::sync::OwnedSemaphorePermit;
-use tidelog_core::Error;
 
 use super::{Connection, FetchSession, Located, check, failed};
 

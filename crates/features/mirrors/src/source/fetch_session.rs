@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_kafka_wire::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic, PartitionData};
+use tidelog_kafka_wire::messages::fetch::{
+    FetchPartition, FetchTopic, ForgottenTopic, PartitionData,
+};
 use tidelog_kafka_wire::messages::{FetchRequest, FetchResponse};
 use tidelog_kafka_wire::{Uuid, code};
 

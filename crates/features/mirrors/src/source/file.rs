@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use tidelog_types::user::ScramMechanism;
 use tidelog_core::config::{self, HostPort};
+use tidelog_types::user::ScramMechanism;
 
 /// A source's file, with absolute paths and with the password files read.
 #[derive(Debug, Deserialize, PartialEq, Eq)]
@@ -193,7 +193,7 @@ impl TryFrom<toml::Value> for Secret {
 }
 
 fn read_text(path: &Path) -> Result<String, String> {
-    config::read_text(path).map_err(|err| format!("cannot read {}: {err}", path.display()))
+    tidelog_text::read_text(path).map_err(|err| format!("cannot read {}: {err}", path.display()))
 }
 
 fn check_addresses(key: &str, addresses: &[String]) -> Result<(), String> {

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use tidelog_core::config::HostPort;
+use tidelog_core::limits::MIRROR_SOURCE_BROKERS_MAX;
+use tidelog_core::{Core, Error};
 use tidelog_kafka_wire::Uuid;
 use tidelog_kafka_wire::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
 use tidelog_kafka_wire::messages::{MetadataRequest, MetadataResponse};
 use tidelog_types::sync::MutexExt;
-use tidelog_core::config::HostPort;
-use tidelog_core::limits::MIRROR_SOURCE_BROKERS_MAX;
-use tidelog_core::{Core, Error};
 
 use super::{Source, check, failed, one_line};
 
@@ -137,12 +137,7 @@ impl Layout {
     }
 
     /// Finds the leader of a partition of the topic with this name and id.
-    pub(crate) fn locate(
-        &self,
-        name: &str,
-        id: u128,
-        partition: u32,
-    ) -> Result<Located, Error> {
+    pub(crate) fn locate(&self, name: &str, id: u128, partition: u32) -> Result<Located, Error> {
         if let Some(reason) = self.why_gone(name, id) {
             return Err(failed(reason));
         }

@@ -18,22 +18,22 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 
+use tidelog_core::outbound::Dialer;
+use tidelog_core::request::task_failed;
+use tidelog_core::{Core, Error};
 use tidelog_kafka_wire::Call;
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::Origin;
 use tidelog_types::sync::MutexExt;
-use tidelog_core::outbound::Dialer;
-use tidelog_core::request::task_failed;
-use tidelog_core::{Core, Error};
 
 pub(crate) use self::connection::Connection;
 pub(crate) use self::fetch::{Bound, Fetched, Wanted, fetch, list_offsets};
 pub(crate) use self::fetch_session::FetchSession;
+use self::file::SourceFile;
 pub(crate) use self::layout::{Layout, Located, says_gone};
 pub(crate) use self::native::Native;
-pub(crate) use self::registry::{Registry, encode_segment};
-use self::file::SourceFile;
 use self::oauth::Token;
+pub(crate) use self::registry::{Registry, encode_segment};
 
 /// The most characters in a message about a source, which can quote the source's own text.
 const MESSAGE_CHARS_MAX: usize = 500;

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tidelog_auth::Credentials;
-use tidelog_raft::Connector;
-use tidelog_tls::ALPN_GRPC;
 use tidelog_core::Error;
 use tidelog_core::cluster::connections::Peers;
 use tidelog_core::cluster::forward::{ForwardError, Rpc};
+use tidelog_raft::Connector;
+use tidelog_tls::ALPN_GRPC;
 
-use super::{dialer, failed};
 use super::file::SourceFile;
 use super::oauth::Token;
+use super::{dialer, failed};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -6,9 +6,9 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{HeaderMap, Method, StatusCode, Uri};
 use serde_json::Value;
 use tidelog_auth::Credentials;
-use tokio::time::Instant;
 use tidelog_core::Core;
 use tidelog_core::outbound::{Failure, HttpClient};
+use tokio::time::Instant;
 
 use super::dialer;
 use super::file::{Mechanism, Sasl, Secret, TlsFiles};

@@ -9,8 +9,8 @@ use tidelog_core::outbound::{Failure, HttpClient};
 use tidelog_core::request::task_failed;
 use tidelog_core::{Core, Error};
 
-use super::{dialer, Source, failed};
 use super::file::{Secret, TlsFiles};
+use super::{Source, dialer, failed};
 
 const BODY_BYTES_MAX: usize = 8 << 20;
 

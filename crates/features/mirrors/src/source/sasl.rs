@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use tidelog_auth::scram;
-use tidelog_kafka_wire::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
-use tidelog_types::user::ScramMechanism;
 use tidelog_core::request::task_failed;
 use tidelog_core::{Core, Error};
+use tidelog_kafka_wire::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+};
+use tidelog_types::user::ScramMechanism;
 
 use super::file::Sasl;
 use super::oauth::Token;

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use tidelog_core::Error;
 use tidelog_kafka_wire::messages::DescribeAclsRequest;
 use tidelog_state::partition::WriteMode;
-use tidelog_types::acl::{ANY_USER, Acl, AclOperation, PatternType, Permission, ResourceType, WILDCARD};
+use tidelog_types::acl::{
+    ANY_USER, Acl, AclOperation, PatternType, Permission, ResourceType, WILDCARD,
+};
 use tidelog_types::inventory::Kind;
-use tidelog_core::Error;
 
 use super::Run;
 use crate::source::{Layout, check};
@@ -16,10 +18,7 @@ use crate::source::{Layout, check};
 const ANY: i8 = 1;
 
 /// The source's ACLs that are safe to copy.
-pub(crate) async fn read(
-    run: &Run<'_>,
-    layout: &Layout,
-) -> Result<BTreeSet<Acl>, Error> {
+pub(crate) async fn read(run: &Run<'_>, layout: &Layout) -> Result<BTreeSet<Acl>, Error> {
     let scope = run.about(Kind::Acls);
     let mut acls = BTreeSet::new();
     let mut dropped_denials = Vec::new();

@@ -4,11 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tidelog_core::Error;
 use tidelog_kafka_wire::messages::DescribeConfigsRequest;
-use tidelog_kafka_wire::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult as SourceConfig, DescribeConfigsResult};
+use tidelog_kafka_wire::messages::describe_configs::{
+    DescribeConfigsResource, DescribeConfigsResourceResult as SourceConfig, DescribeConfigsResult,
+};
 use tidelog_metadata::ScopedConfig;
 use tidelog_types::inventory::{Kind, Path};
-use tidelog_core::Error;
 
 use crate::link::Link;
 use crate::source::Layout;

@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use futures_util::FutureExt;
-use tidelog_metadata::{QueueChange, RouteId, Section};
-use tidelog_types::inventory::Kind;
 use tidelog_core::Error;
+use tidelog_metadata::{QueueChange, RouteId, Section};
 use tidelog_queues::calls::mirrored::Declared;
 use tidelog_queues::reach::queues_behind;
 use tidelog_queues::{Binding, Destination, Exchange, QualifiedName, QueueId};
+use tidelog_types::inventory::Kind;
 
 use super::Run;
 use super::queues::{SourceQueue, SourceQueues, change, key, name_in};

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use tidelog_core::Error;
 use tidelog_proto::v1::MirrorTopic;
 use tidelog_types::Offset;
 use tokio::time::sleep;
-use tidelog_core::Error;
 
 use super::selection::Selection;
 use super::{Job, Pass, Run, Step};

@@ -29,22 +29,22 @@ mod write_modes;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
-use tidelog_proto::v1;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::features::Internals;
+use tidelog_core::{Core, Error};
 use tidelog_metadata::{Machine, Section};
+use tidelog_proto::v1;
 use tidelog_types::Timestamp;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-use tidelog_core::cluster::Cluster;
-use tidelog_core::{Core, Error};
 
+pub(crate) use self::run::{Pass, Run, Step};
 use crate::MirrorRuntime;
 use crate::link::Link;
 use crate::omissions::{Omission, Severity};
-pub(crate) use self::run::{Pass, Run, Step};
 
 pub(crate) const DEFINITIONS_INTERVAL: Duration = Duration::from_secs(30);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -115,7 +115,11 @@ impl Job {
             new_partitions: Notify::new(),
         };
         Arc::clone(
-            core.runtime::<MirrorRuntime>().jobs.locked().entry(name.to_owned()).or_insert_with(|| Arc::new(new())),
+            core.runtime::<MirrorRuntime>()
+                .jobs
+                .locked()
+                .entry(name.to_owned())
+                .or_insert_with(|| Arc::new(new())),
         )
     }
 

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
-use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse, FetchOffsetsRequest};
-use tidelog_metadata::Section;
-use tidelog_types::inventory::Kind;
+use tidelog_core::features::Internals;
 use tidelog_core::{Error, groups};
+use tidelog_metadata::Section;
+use tidelog_proto::v1::{
+    CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse, FetchOffsetsRequest,
+};
+use tidelog_types::inventory::Kind;
 
 use super::horizon::{Horizon, Logs};
 use super::source_groups::{self, Offsets};

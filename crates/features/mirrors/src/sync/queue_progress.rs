@@ -7,16 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use tidelog_core::features::Internals;
 use futures_util::{FutureExt, StreamExt, stream};
-use tidelog_proto::v1::{ExportQueueRequest, QueueCheckpoint};
-use tidelog_types::Offset;
-use tidelog_types::inventory::Kind;
 use tidelog_core::Error;
+use tidelog_core::features::Internals;
+use tidelog_proto::v1::{ExportQueueRequest, QueueCheckpoint};
 use tidelog_queues::calls::native::name_to_proto;
 use tidelog_queues::calls::{backup, mirrored};
 use tidelog_queues::reach::dead_letter_topics;
 use tidelog_queues::{DeadLetterTarget, QueueId};
+use tidelog_types::Offset;
+use tidelog_types::inventory::Kind;
 
 use super::horizon::{Horizon, Logs};
 use super::queues::{CONCURRENCY, SourceQueue};

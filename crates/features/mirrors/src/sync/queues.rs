@@ -5,18 +5,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_core::features::Internals;
 use futures_util::{FutureExt, StreamExt, stream};
-use tidelog_proto::v1::{ExportQueueRequest, ExportToMirrorRequest, ExportedQueue, QueueCheckpoint};
-use tidelog_metadata::{MirrorChange, QueueChange, Section};
-use tidelog_types::FeatureLevel;
-use tidelog_types::inventory::Kind;
 use tidelog_core::Error;
+use tidelog_core::features::Internals;
+use tidelog_core::security::audit::changes::Change;
+use tidelog_metadata::{MirrorChange, QueueChange, Section};
+use tidelog_proto::v1::{
+    ExportQueueRequest, ExportToMirrorRequest, ExportedQueue, QueueCheckpoint,
+};
 use tidelog_queues::calls::mirrored::{Definition, ShareConfigs, Topology};
 use tidelog_queues::calls::native::name_of;
 use tidelog_queues::rights::named_queue;
-use tidelog_queues::{QualifiedName, Queue, QueueId};
-use tidelog_core::security::audit::changes::Change;
+use tidelog_queues::{QualifiedName, Queue, QueueAccess, QueueId};
+use tidelog_types::FeatureLevel;
+use tidelog_types::inventory::Kind;
 
 use super::horizon::{self, Logs};
 use super::selection::TopicFilter;

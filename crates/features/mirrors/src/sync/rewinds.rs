@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
-use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, MirrorTopic};
-use tidelog_metadata::{Ledger, Section};
-use tokio::time::Instant;
+use tidelog_core::features::Internals;
 use tidelog_core::{Core, Error, groups};
+use tidelog_metadata::{Ledger, Section};
+use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, MirrorTopic};
+use tokio::time::Instant;
 
 use super::horizon::{Horizon, Logs};
 use super::offsets::{OFFSETS_PER_COMMAND, send};
@@ -27,7 +27,7 @@ const PAUSE_PER_ENTRY: Duration = Duration::from_millis(20);
 type Groups = BTreeMap<String, Offsets>;
 
 /// The offsets to which groups can be rewound, by group, topic and partition.
-pub(crate) type SafeOffsets = BTreeMap<String, BTreeMap<String, BTreeMap<u32, i64>>>;
+pub type SafeOffsets = BTreeMap<String, BTreeMap<String, BTreeMap<u32, i64>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Memory {
@@ -131,7 +131,7 @@ pub(crate) fn recorded(ledger: &Ledger) -> SafeOffsets {
 
 /// Lowers the copied or restored offsets in `topics` to the `safe` ones. Returns the groups that were ahead,
 /// each with the reason why it has not moved, or an empty string.
-pub(crate) async fn rewind(
+pub async fn rewind(
     core: &Arc<Core>,
     safe: &SafeOffsets,
     topics: &[MirrorTopic],

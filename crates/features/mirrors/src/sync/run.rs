@@ -5,10 +5,10 @@ use std::fmt::Display;
 use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
+use tidelog_core::Error;
 use tidelog_metadata::{Ledger, Section};
 use tidelog_types::inventory::Kind;
 use tidelog_types::sync::MutexExt;
-use tidelog_core::Error;
 
 use crate::ledger::{self, Entries};
 use crate::link::{Link, find};

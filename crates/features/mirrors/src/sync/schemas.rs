@@ -5,13 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
-use tidelog_metadata::{Command, MirrorChange, SCHEMAS_BYTES_MAX, SchemaChange, Section, Setting, StoredSchema, Subject, SubjectSettings, SubjectVersion};
+use tidelog_core::Error;
+use tidelog_core::features::Internals;
+use tidelog_core::security::audit::changes::Change;
+use tidelog_metadata::{
+    Command, MirrorChange, SCHEMAS_BYTES_MAX, SchemaChange, Section, Setting, StoredSchema,
+    Subject, SubjectSettings, SubjectVersion,
+};
 use tidelog_types::inventory::Kind;
 use tidelog_types::schema::SchemaId;
-use tidelog_core::Error;
-use tidelog_core::security::audit::changes::Change;
 
 use super::subjects::{self, Version, Versions};
 use super::{Pass, Run, uncopied_schemas};
@@ -192,7 +195,7 @@ async fn store(run: &Run<'_>, key: Key<'_>, version: &Version) -> Result<bool, E
     }
     let Some(schema) = &version.schema else { return Ok(true) };
     let session = run.link.core.own_session();
-    let registry = Registry::of(session);
+    let registry = tidelog_registry::Registry::of(&session);
     let scope = run.about(Kind::Schemas);
     match registry.has_copy(subject, schema, id, number).boxed().await {
         Ok(true) => Ok(true),

@@ -6,15 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
-use tidelog_proto::v1::ExportToMirrorRequest;
+use tidelog_core::Error;
+use tidelog_core::features::Internals;
+use tidelog_core::security::audit::changes::Change;
 use tidelog_metadata::{MirrorChange, SecurityChange, SecurityTables, Token, User};
+use tidelog_proto::v1::ExportToMirrorRequest;
 use tidelog_types::acl::Acl;
 use tidelog_types::inventory::Kind;
 use tracing::info;
-use tidelog_core::Error;
-use tidelog_core::security::audit::changes::Change;
 
 use super::acls::{self, is_grant};
 use super::{Pass, Run};

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_proto::v1::{ExportToMirrorResponse, ExportedMode};
+use tidelog_core::Error;
 use tidelog_metadata::{Machine, MirrorSettings, Section};
+use tidelog_proto::v1::{ExportToMirrorResponse, ExportedMode};
 use tidelog_types::inventory::Kind;
 use tidelog_types::{AUDIT_TOPIC, Offset, TopicId, TopicName};
-use tidelog_core::Error;
 
 use super::topics::Planned;
 use super::{Run, pattern};

@@ -5,17 +5,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
+use tidelog_core::Error;
+use tidelog_core::request::group_name;
 use tidelog_kafka_wire::code;
 use tidelog_kafka_wire::messages::DescribeShareGroupOffsetsRequest;
 use tidelog_kafka_wire::messages::describe_share_group_offsets::{RequestGroup, ResponsePartition};
-use tidelog_proto::v1::QueueCheckpoint;
 use tidelog_metadata::{QueueChange, Section};
-use tidelog_types::inventory::Kind;
-use tidelog_core::Error;
+use tidelog_proto::v1::QueueCheckpoint;
 use tidelog_queues::QualifiedName;
 use tidelog_queues::calls::mirrored::{Definition, ShareConfigs, Topology};
 use tidelog_queues::calls::share_groups::CONFIG_DEFAULTS;
-use tidelog_core::request::group_name;
+use tidelog_types::inventory::Kind;
 
 use super::configs::{self, Resource};
 use super::queues::{SourceQueue, SourceQueues, change, key};

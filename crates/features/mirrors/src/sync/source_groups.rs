@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use tidelog_core::Error;
 use tidelog_kafka_wire::ApiKey;
 use tidelog_kafka_wire::messages::offset_fetch::OffsetFetchRequestGroup;
 use tidelog_kafka_wire::messages::{FindCoordinatorRequest, ListGroupsRequest, OffsetFetchRequest};
 use tidelog_metadata::Section;
 use tidelog_types::inventory::Kind;
-use tidelog_core::Error;
 
 use super::{Pass, Run, pattern};
 use crate::link::Link;

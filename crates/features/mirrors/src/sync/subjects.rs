@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::Value;
-use tidelog_proto::v1;
+use tidelog_core::Error;
 use tidelog_metadata::{SUBJECTS_MAX, SubjectSettings, VERSIONS_MAX};
+use tidelog_proto::v1;
+use tidelog_registry::has_no_rules;
 use tidelog_types::inventory::Kind;
 use tidelog_types::schema::SchemaId;
-use tidelog_core::Error;
-use tidelog_registry::has_no_rules;
 
 use super::Run;
 use crate::source::{Registry, encode_segment, failed};

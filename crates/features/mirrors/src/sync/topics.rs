@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
+use tidelog_core::Error;
+use tidelog_core::features::Internals;
+use tidelog_core::security::audit::changes::Change;
 use tidelog_kafka_wire::code;
-use tidelog_proto::v1::{MirrorPartition, MirrorTopic};
 use tidelog_metadata::{Command, ConfigChange, ConfigScope, MirrorChange, ScopedConfig, Section};
+use tidelog_proto::v1::{MirrorPartition, MirrorTopic};
 use tidelog_types::TopicId;
 use tidelog_types::inventory::Kind;
 use tracing::info;
-use tidelog_core::Error;
-use tidelog_core::security::audit::changes::Change;
 
 use super::configs::{self, Resource, differences, is_retention, may_remove_more};
 use super::selection::Selection;

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_proto::v1::ListSubjectsRequest;
-use tidelog_metadata::SUBJECTS_MAX;
-use tidelog_types::inventory::Kind;
 use tidelog_core::Error;
+use tidelog_metadata::SUBJECTS_MAX;
+use tidelog_proto::v1::ListSubjectsRequest;
+use tidelog_types::inventory::Kind;
 
 use super::{Pass, Run, subjects};
 use crate::link::Link;

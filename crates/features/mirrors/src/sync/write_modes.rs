@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use tidelog_core::Error;
 use tidelog_metadata::Section;
 use tidelog_types::plural;
 use tidelog_types::sync::MutexExt;
-use tidelog_core::Error;
 
 use super::selection::Selection;
 use super::{Job, Run};

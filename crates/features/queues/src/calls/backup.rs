@@ -3,25 +3,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
 use prost::Message;
-use tidelog_proto::v1;
-use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_metadata::{AWAITED_QUEUES_MAX, Machine, QueueChange, QueueTables};
-use tidelog_state::queue::{Delegator, ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
-use tidelog_types::ErrorCode;
 use tidelog_core::auth::{self, Resource};
+use tidelog_core::features::Internals;
 use tidelog_core::request::{at_most, group_name};
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, Session, invalid};
+use tidelog_metadata::{AWAITED_QUEUES_MAX, Machine, QueueChange, QueueTables};
+use tidelog_proto::v1;
+use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_state::queue::{Delegator, ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
+use tidelog_types::ErrorCode;
 
 use super::native::{name_of, open};
 use super::route_users::{Maker, may_see_user};
 use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, NewQueue, QueueHandle};
-use crate::{Binding, DeadLetterTarget, Destination, Exchange, QualifiedName, Queue, QueueId, QueueSettings, Start, exchange_resource};
+use crate::{
+    Binding, DeadLetterTarget, Destination, Exchange, QualifiedName, Queue, QueueAccess, QueueId,
+    QueueSettings, Start, exchange_resource,
+};
 
-pub(crate) async fn export(
+pub async fn export(
     session: &Session,
     request: v1::ExportQueueRequest,
 ) -> Result<v1::ExportQueueResponse, Error> {

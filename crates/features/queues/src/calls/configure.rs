@@ -1,11 +1,11 @@
 //! Changes a queue's settings, without undoing a concurrent change.
 
 use tidelog_core::features::Internals;
+use tidelog_core::security::audit::changes::Change;
+use tidelog_core::{Error, limits};
 use tidelog_metadata::{Amendment, QueueChange};
 use tidelog_types::{ErrorCode, FeatureLevel};
 use tokio::time::Instant;
-use tidelog_core::security::audit::changes::Change;
-use tidelog_core::{Error, limits};
 
 use super::route_users::Maker;
 use super::{Access, QueueHandle, Queues, Response, setting_texts};

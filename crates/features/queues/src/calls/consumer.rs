@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, try_join_all};
 use prost::Message;
+use tidelog_core::{Error, GaugeGuard, Limit, Reservation, limits};
 use tidelog_proto::v1::{InspectOperation, QueueDelivery};
 use tidelog_types::queue::RECORDS_PER_CALL_MAX;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-use tidelog_core::{Error, GaugeGuard, Limit, Reservation, limits};
 
 use super::handle::worker_of;
 use super::{Access, QueueHandle, Response};

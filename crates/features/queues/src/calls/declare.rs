@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::cluster::Cluster;
 use tidelog_core::features::Internals;
+use tidelog_core::security::audit::changes::Change;
+use tidelog_core::{Error, invalid, limits};
 use tidelog_metadata::{Machine, NewQueueTopic, QUEUE_TOPIC_RETENTION, QueueChange};
 use tidelog_state::queue::Delegator;
 use tidelog_types::partitioner::KEY_HASH_CONFIG;
@@ -10,15 +14,13 @@ use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, GroupName, TopicId};
 use tokio::time::Instant;
 use tracing::warn;
-use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::cluster::Cluster;
-use tidelog_core::security::audit::changes::Change;
-use tidelog_core::{Error, invalid, limits};
 
 use super::route_users::Maker;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::rights::Ends;
-use crate::{DeadLetterTarget, Overflow, QualifiedName, Queue, QueueSettings, Start, group_name, topic_name};
+use crate::{
+    DeadLetterTarget, Overflow, QualifiedName, Queue, QueueSettings, Start, group_name, topic_name,
+};
 
 /// A body of 4 MiB, with room for its headers.
 const BATCH_BYTES_DEFAULT: usize = 4_227_072;

@@ -1,18 +1,18 @@
 //! The calls of `TopologyService` for queues.
 
-use tidelog_core::features::Internals;
-use tidelog_proto::v1;
-use tidelog_types::{ErrorCode, TopicName};
 use tidelog_core::auth::Resource;
+use tidelog_core::features::Internals;
 use tidelog_core::request::{at_most, invalid};
 use tidelog_core::{Error, Session};
+use tidelog_proto::v1;
+use tidelog_types::{ErrorCode, TopicName};
 
 use super::configure::Attempts;
 use super::declare::check_name;
 use super::native::{dead_letter_queue, name_of, name_to_proto, page_start, settings_of};
 use super::route_users::Maker;
 use super::{Access, NewQueue, QueueHandle, Queues, setting_texts};
-use crate::{DeadLetterTarget, QualifiedName, QueueSettings, Start};
+use crate::{DeadLetterTarget, QualifiedName, QueueAccess, QueueSettings, Start};
 
 /// Each queue can have 32 KiB of attributes.
 const PAGE_QUEUES: usize = 100;
@@ -156,7 +156,7 @@ async fn create(
 }
 
 /// The settings that a request gives to a queue with `current`, or to a new one.
-pub(crate) fn requested_settings(
+pub fn requested_settings(
     current: Option<&QueueSettings>,
     request: &v1::ConfigureQueueRequest,
 ) -> Result<QueueSettings, Error> {

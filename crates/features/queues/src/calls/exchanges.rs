@@ -5,21 +5,21 @@
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
 use futures_util::future::BoxFuture;
-use tidelog_proto::v1::Record;
-use tidelog_metadata::{QueueChange, RouteRef};
-use tidelog_types::ErrorCode;
 use tidelog_core::Error;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::config::AuthorizationMode;
+use tidelog_core::features::Internals;
 use tidelog_core::security::audit::changes::Change;
+use tidelog_metadata::{QueueChange, RouteRef};
+use tidelog_proto::v1::Record;
+use tidelog_types::ErrorCode;
 
-use crate::{QueueRuntime, Binding, Destination, Exchange, QualifiedName, exchange_resource};
 use super::declare::check_name;
 use super::route_users::Maker;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::rights::{Ends, Rights};
+use crate::{Binding, Destination, Exchange, QualifiedName, QueueRuntime, exchange_resource};
 
 impl Queues {
     /// Looks up an exchange. Refreshes the metadata before it reports that there is none.

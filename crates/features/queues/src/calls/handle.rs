@@ -2,24 +2,26 @@
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
 use futures_util::future::{BoxFuture, FutureExt, ready, try_join_all};
 use prost::Message;
-use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{InspectOperation, OffsetSpec, QueueDelivery, QueuePartition, Receipt, Record};
-use tidelog_types::queue::{DELAY_MAX, LEASE_MAX, RECORDS_PER_CALL_MAX};
-use tidelog_types::user::QuotaKey;
-use tidelog_types::{ErrorCode, TopicName};
-use tokio::time::Instant;
-use tracing::info;
 use tidelog_core::clients::Consumer;
 use tidelog_core::config::AuthorizationMode;
+use tidelog_core::features::Internals;
 use tidelog_core::request::{at_most, invalid};
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::security::call_limits::Class;
 use tidelog_core::security::permit::{Permit, Route};
 use tidelog_core::{Error, limits};
+use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_proto::v1::offset_spec::Spec;
+use tidelog_proto::v1::{
+    InspectOperation, OffsetSpec, QueueDelivery, QueuePartition, Receipt, Record,
+};
+use tidelog_types::queue::{DELAY_MAX, LEASE_MAX, RECORDS_PER_CALL_MAX};
+use tidelog_types::user::QuotaKey;
+use tidelog_types::{ErrorCode, TopicName};
+use tokio::time::Instant;
+use tracing::info;
 
 use super::{Access, Queues, Response};
 use crate::headers::{UNVERIFIED, has_routing_keys};

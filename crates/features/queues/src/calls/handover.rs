@@ -7,14 +7,14 @@
 use std::collections::BTreeSet;
 
 use tidelog_core::features::Internals;
-use tidelog_proto::v1::{DeleteUserRequest, DeleteUserResponse};
+use tidelog_core::{Error, Session};
 use tidelog_metadata::{Machine, QueueTables, RouteRef};
+use tidelog_proto::v1::{DeleteUserRequest, DeleteUserResponse};
 use tidelog_state::queue::Delegator;
 use tidelog_types::ErrorCode;
-use tidelog_core::{Error, Session};
 
 use crate::rights::{Ends, Rights, named_queue};
-use crate::{DeadLetterTarget, Destination, QualifiedName};
+use crate::{DeadLetterTarget, Destination, QualifiedName, QueueAccess};
 
 /// Deletes a user after giving the caller the routes that [`inherited_routes`] names.
 pub(crate) async fn delete_user(
@@ -41,7 +41,7 @@ async fn hand_over_routes(session: &Session, user: &str) -> Result<(), Error> {
 }
 
 /// The routes that the caller gets by deleting `user`, each with its new user.
-pub(crate) fn inherited_routes<'a>(
+pub fn inherited_routes<'a>(
     session: &Session,
     machine: &'a Machine,
     user: &str,

@@ -4,46 +4,49 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use serde::{Deserialize, Serialize};
-use tidelog_proto::v1::QueueCheckpoint;
-use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_metadata::Machine;
-use tidelog_state::queue::{Delegator, SHARE_NAMESPACE_PREFIX};
-use tidelog_types::{Timestamp, TopicId};
 use tidelog_core::auth::Resource;
 use tidelog_core::request::group_name;
 use tidelog_core::{Error, Session};
+use tidelog_metadata::Machine;
+use tidelog_proto::v1::QueueCheckpoint;
+use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_state::queue::{Delegator, SHARE_NAMESPACE_PREFIX};
+use tidelog_types::{Timestamp, TopicId};
 
 use super::backup::{check_checkpoint, new_queue};
 use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, share_groups};
-use crate::{Binding, Destination, Exchange, QualifiedName, Queue, QueueId, Start, exchange_resource};
+use crate::{
+    Binding, Destination, Exchange, QualifiedName, Queue, QueueAccess, QueueId, Start,
+    exchange_resource,
+};
 
 /// The configs of a share group.
-pub(crate) type ShareConfigs = BTreeMap<String, String>;
+pub type ShareConfigs = BTreeMap<String, String>;
 
 /// A source's queue.
 #[derive(Debug)]
-pub(crate) struct Definition {
+pub struct Definition {
     /// As it would be created here. It starts at the earliest record, because a failover can come before its
     /// progress does.
-    pub(crate) queue: Queue,
+    pub queue: Queue,
     exchanges: Vec<SavedExchange>,
 }
 
 /// A source's exchange, with some of its bindings and their users.
 #[derive(Debug)]
-pub(crate) struct Declared {
-    pub(crate) name: QualifiedName,
+pub struct Declared {
+    pub name: QualifiedName,
     pub(crate) exchange: Exchange,
-    pub(crate) bindings: BTreeMap<Binding, Option<Delegator>>,
+    pub bindings: BTreeMap<Binding, Option<Delegator>>,
 }
 
 /// What belongs to no single queue. Later releases must keep reading its JSON.
 #[derive(Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Topology {
+pub struct Topology {
     exchanges: Vec<Exported>,
-    pub(crate) share_groups: BTreeMap<String, ShareConfigs>,
-    pub(crate) used_topics: Vec<String>,
+    pub share_groups: BTreeMap<String, ShareConfigs>,
+    pub used_topics: Vec<String>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -57,7 +60,7 @@ struct Exported {
 
 impl Definition {
     /// Parses the definition in a response to `ExportQueue`.
-    pub(crate) fn parse(name: QualifiedName, topic: TopicId, json: &str) -> Result<Self, Error> {
+    pub fn parse(name: QualifiedName, topic: TopicId, json: &str) -> Result<Self, Error> {
         let saved = SavedQueue::from_json(json)?;
         let new = new_queue(name, String::new(), &saved, Start::Earliest)?;
         let mut queue = Queue::new(new.name, topic, new.group);
@@ -70,7 +73,7 @@ impl Definition {
     }
 
     /// The queue of a share group on the topic `name`.
-    pub(crate) fn of_share_group(
+    pub fn of_share_group(
         group: &str,
         configs: &ShareConfigs,
         name: &str,
@@ -83,7 +86,7 @@ impl Definition {
     }
 
     /// The exchanges and bindings that lead to the queue, which has the id `local` here.
-    pub(crate) fn exchanges(&self, local: QueueId) -> impl Iterator<Item = Declared> {
+    pub fn exchanges(&self, local: QueueId) -> impl Iterator<Item = Declared> {
         self.exchanges
             .iter()
             .map(move |saved| Declared::new(&self.queue.name.namespace, saved, local))
@@ -102,7 +105,7 @@ impl Declared {
 
 impl Topology {
     /// As far as the caller may describe it.
-    pub(crate) fn of(session: &Session, machine: &Machine) -> Self {
+    pub fn of(session: &Session, machine: &Machine) -> Self {
         let tables = machine.queues();
         let topic = |id| {
             Some(machine.topic(id)?.name.to_string())
@@ -136,7 +139,7 @@ impl Topology {
     }
 
     /// The exchanges, each with the names of its queues.
-    pub(crate) fn exchanges(&self) -> impl Iterator<Item = (Declared, &BTreeSet<String>)> {
+    pub fn exchanges(&self) -> impl Iterator<Item = (Declared, &BTreeSet<String>)> {
         self.exchanges.iter().map(|exported| {
             (
                 Declared::new(&exported.namespace, &exported.exchange, QueueId::default()),
@@ -147,7 +150,7 @@ impl Topology {
 }
 
 /// Replaces a queue's progress in one partition.
-pub(crate) async fn set_progress(
+pub async fn set_progress(
     session: &Session,
     name: &QualifiedName,
     partition: u32,

@@ -3,18 +3,18 @@
 //! A queue's permissions are those of its topic and its group. An exchange's are those of the topic
 //! `exchange.NAME`, which need not exist.
 
-pub(crate) mod backup;
+pub mod backup;
 mod configure;
 mod consumer;
 mod declare;
-pub(crate) mod definitions;
+pub mod definitions;
 mod exchanges;
 mod handle;
-pub(crate) mod handover;
-pub(crate) mod mirrored;
-pub(crate) mod native;
+pub mod handover;
+pub mod mirrored;
+pub mod native;
 mod redrive;
-pub(crate) mod route_users;
+pub mod route_users;
 mod routes;
 mod saved;
 mod setting_texts;
@@ -24,19 +24,19 @@ mod work;
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
 use futures_util::future::BoxFuture;
-use tidelog_metadata::{Command, QueueChange};
-use tidelog_types::ErrorCode;
-use tokio::time::Instant;
-use tracing::info;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::cluster::rejected;
+use tidelog_core::features::Internals;
 use tidelog_core::limits::{self, Backoff};
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::security::call_limits::Class;
 use tidelog_core::security::propagation;
 use tidelog_core::{Error, Session, invalid};
+use tidelog_metadata::{Command, QueueChange};
+use tidelog_types::ErrorCode;
+use tokio::time::Instant;
+use tracing::info;
 
 pub use self::consumer::{Consumer, ConsumerEvent, ConsumerOptions};
 pub use self::declare::NewQueue;
@@ -222,7 +222,7 @@ impl Queues {
 
     /// Proposes a change, and waits until all live brokers have applied it. Clients expect that what
     /// they declare through one broker works through any other.
-    pub(crate) async fn change(&self, change: QueueChange, audit: Change) -> Result<(), Error> {
+    pub async fn change(&self, change: QueueChange, audit: Change) -> Result<(), Error> {
         let (core, deadline) = (&self.session.core, Instant::now() + limits::ADMIN_TIMEOUT_DEFAULT);
         // AMQP has no error that asks a client to retry, so wait for a permit.
         let mut backoff = Backoff::default();

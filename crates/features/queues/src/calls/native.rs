@@ -3,18 +3,21 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{self, OffsetBound, SettleAction};
-use tidelog_types::queue::{ID, RECORDS_PER_CALL_MAX};
-use tidelog_types::{ErrorCode, Timestamp, TopicName};
 use tidelog_core::partition::headers::{header, set_header};
 use tidelog_core::request::{at_most, invalid, size, time};
 use tidelog_core::security::permit::Route;
 use tidelog_core::{Error, Session, limits};
+use tidelog_proto::v1::offset_spec::Spec;
+use tidelog_proto::v1::{self, OffsetBound, SettleAction};
+use tidelog_types::queue::{ID, RECORDS_PER_CALL_MAX};
+use tidelog_types::{ErrorCode, Timestamp, TopicName};
 
-use super::{RedriveLimit, Access, NewQueue, QueueHandle, Redriven};
+use super::{Access, NewQueue, QueueHandle, RedriveLimit, Redriven};
 use crate::relay::settle::outcome_to_proto;
-use crate::{Action, DeadLetterTarget, QualifiedName, QueueSettings, ReceiveOptions, Start, made_up_id, topic_name};
+use crate::{
+    Action, DeadLetterTarget, QualifiedName, QueueAccess, QueueSettings, ReceiveOptions, Start,
+    made_up_id, topic_name,
+};
 
 const DELIVERY_LIMIT_DEFAULT: u64 = 5;
 const BACKOFF_MIN_MS_DEFAULT: u64 = 1_000;
@@ -222,11 +225,11 @@ pub(super) fn settlements_of(
     settlements.into_iter().map(convert).collect()
 }
 
-pub(crate) fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
+pub fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
     name.map(|it| QualifiedName::new(&it.namespace, &it.name)).unwrap_or_default()
 }
 
-pub(crate) fn name_to_proto(name: &QualifiedName) -> v1::QueueName {
+pub fn name_to_proto(name: &QualifiedName) -> v1::QueueName {
     v1::QueueName { name: name.name.to_string(), namespace: name.namespace.to_string() }
 }
 

@@ -7,21 +7,23 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_core::features::Internals;
 use futures_util::future::{join_all, try_join_all};
+use tidelog_core::features::Internals;
+use tidelog_core::partition::headers::{number_header, text_header};
+use tidelog_core::security::audit::changes::Change;
+use tidelog_core::security::permit::Route;
+use tidelog_core::{Error, limits};
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{QueueDelivery, Receipt, Record, ReviveOperation};
 use tidelog_types::Timestamp;
 use tidelog_types::queue::{self, RECORDS_PER_CALL_MAX};
 use tracing::info;
-use tidelog_core::partition::headers::{number_header, text_header};
-use tidelog_core::security::audit::changes::Change;
-use tidelog_core::security::permit::Route;
-use tidelog_core::{Error, limits};
 
-use crate::{QueueRuntime, Action, Held, QualifiedName, ReceiveOptions, digest, without_dead_letter_headers};
 use super::{Access, QueueHandle, Response};
 use crate::relay::Target;
+use crate::{
+    Action, Held, QualifiedName, QueueRuntime, ReceiveOptions, digest, without_dead_letter_headers,
+};
 
 /// Which dead letters to move, and where.
 #[derive(Clone, Debug)]

@@ -3,24 +3,24 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use tidelog_core::features::Internals;
 use prost::Message;
-use tidelog_proto::v1::{self, RouteKind};
-use tidelog_metadata::{Machine, QueueChange, RouteId, RouteRef};
-use tidelog_state::queue::Delegator;
-use tidelog_types::ErrorCode;
-use tidelog_types::acl::validate_principal;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::config::AuthorizationMode;
+use tidelog_core::features::Internals;
 use tidelog_core::request::task_failed;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, Session, invalid};
+use tidelog_metadata::{Machine, QueueChange, RouteId, RouteRef};
+use tidelog_proto::v1::{self, RouteKind};
+use tidelog_state::queue::Delegator;
+use tidelog_types::ErrorCode;
+use tidelog_types::acl::validate_principal;
 
 use super::Queues;
 use super::native::{name_of, name_to_proto};
 use super::topology::{PAGE_BYTES, binding_of, visible_binding};
 use crate::rights::{Ends, Rights, describe};
-use crate::{Destination, QueueId};
+use crate::{Destination, QueueAccess, QueueId};
 
 /// Who becomes the user of a new route.
 #[derive(Clone, Debug, Default)]
@@ -125,7 +125,7 @@ pub(crate) async fn set(
 }
 
 /// The route that a request names, and the user that it would get.
-pub(crate) fn resolve(
+pub fn resolve(
     session: &Session,
     request: v1::SetRouteUserRequest,
 ) -> Result<(RouteId, Option<Delegator>), Error> {

@@ -2,24 +2,24 @@
 
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
 use futures_util::future::{BoxFuture, FutureExt, try_join_all};
-use tidelog_proto::v1::Record;
-use tidelog_metadata::{Hop, Machine, RouteRef};
-use tidelog_state::partition::WriteMode;
-use tidelog_state::queue::Delegator;
-use tidelog_types::ErrorCode;
 use tidelog_core::Error;
 use tidelog_core::auth::Operation;
+use tidelog_core::features::Internals;
 use tidelog_core::limits::{EXTRA_KEY_WORDS_MAX, EXTRA_KEYS_MAX};
 use tidelog_core::partition::headers::text_header;
 use tidelog_core::partition::read_only;
 use tidelog_core::security::permit::Route;
+use tidelog_metadata::{Hop, Machine, RouteRef};
+use tidelog_proto::v1::Record;
+use tidelog_state::partition::WriteMode;
+use tidelog_state::queue::Delegator;
+use tidelog_types::ErrorCode;
 
-use crate::{QueueRuntime, CC, QualifiedName, Queue, ROUTING_KEY};
 use super::exchanges::no_exchange;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::rights::{Ends, Rights, describe};
+use crate::{CC, QualifiedName, Queue, QueueRuntime, ROUTING_KEY};
 
 /// The queues that a record was routed to, each once. Later changes of bindings don't affect them.
 #[derive(Debug)]
@@ -198,7 +198,12 @@ impl Routes {
         let (Some(suspension), Some((caller, _))) = (&self.suspension, &self.exchange) else {
             return Ok(());
         };
-        caller.session.core.runtime::<QueueRuntime>().missed.count(suspension.missed.iter().map(|(queue, _)| queue));
+        caller
+            .session
+            .core
+            .runtime::<QueueRuntime>()
+            .missed
+            .count(suspension.missed.iter().map(|(queue, _)| queue));
         // The same publish succeeds once an operator has acted, so AMQP nacks it.
         Err(Error { retriable: true, ..suspension.error() })
     }

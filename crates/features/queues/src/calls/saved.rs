@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use tidelog_state::queue::Delegator;
 use tidelog_core::{Error, invalid};
+use tidelog_state::queue::Delegator;
 
-use crate::{Binding, DeadLetterTarget, Destination, Exchange, ExchangeKind, HeaderMatch, Overflow, Queue, QueueId, QueueSettings};
+use crate::{
+    Binding, DeadLetterTarget, Destination, Exchange, ExchangeKind, HeaderMatch, Overflow, Queue,
+    QueueId, QueueSettings,
+};
 
 /// An unknown field is an error, because ignoring it could change what the queue drops.
 #[derive(Debug, Deserialize, Serialize)]

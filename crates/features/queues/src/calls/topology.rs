@@ -1,19 +1,22 @@
 //! The calls of `TopologyService` for exchanges and bindings.
 
-use tidelog_core::features::Internals;
 use prost::Message;
-use tidelog_proto::v1;
-use tidelog_metadata::Machine;
-use tidelog_types::ErrorCode;
 use tidelog_core::auth::Resource;
+use tidelog_core::features::Internals;
 use tidelog_core::request::{at_most, invalid};
 use tidelog_core::{Error, Session};
+use tidelog_metadata::Machine;
+use tidelog_proto::v1;
+use tidelog_types::ErrorCode;
 
 use super::Access;
 use super::declare::check_name;
 use super::native::{name_of, name_to_proto, page_start};
 use super::route_users::Maker;
-use crate::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch, QualifiedName, QueueId, exchange_resource};
+use crate::{
+    Binding, Destination, Exchange, ExchangeKind, HeaderMatch, QualifiedName, QueueAccess, QueueId,
+    exchange_resource,
+};
 
 /// A page ends with the exchange that reaches this size.
 pub(super) const PAGE_BYTES: usize = 1 << 20;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use futures_util::stream::{BoxStream, StreamExt, once, try_unfold};
-use tidelog_proto::v1::{Receipt, WorkRequest, WorkResponse};
-use tokio::sync::mpsc;
 use tidelog_core::request::at_most;
 use tidelog_core::{Error, invalid};
+use tidelog_proto::v1::{Receipt, WorkRequest, WorkResponse};
+use tokio::sync::mpsc;
 
-use super::{Queues, Access, Consumer, ConsumerEvent, ConsumerOptions, QueueHandle, Response};
 use super::native::{open, settlements_of};
+use super::{Access, Consumer, ConsumerEvent, ConsumerOptions, QueueHandle, Queues, Response};
 use crate::{Action, Credit, Held, Holder};
 
 /// The most unsettled records of one stream.

@@ -4,17 +4,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use prost::Message;
+use tidelog_core::Error;
+use tidelog_core::features::Internals;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{DispatchResponse, InspectOperation, PeerSettlement};
 use tidelog_state::queue::{Backlog, Boundary, LeaseId, RecordInfo};
 use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 use tokio::time::Instant;
-use tidelog_core::Error;
 
-use crate::{QueueRuntime, Action, Queue, QueueId, SettleOutcome};
 use super::consumers::Consumers;
 use super::dying::Dying;
 use super::leasing::Waiter;
@@ -24,6 +23,7 @@ use super::stored::Stored;
 use super::tally::Tally;
 use super::{Context, Reply, boundary};
 use crate::relay::settle::{action_of, outcome_to_proto};
+use crate::{Action, Queue, QueueId, QueueRuntime, SettleOutcome};
 
 /// The longest sleep before a timer of the wall clock is checked again, in case that clock jumps.
 const TIMER_SLEEP_MAX: Duration = Duration::from_secs(10);

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tidelog_core::Error;
+use tidelog_core::partition::{LogReader, append_time_at, read_error, wait_until_readable};
 use tidelog_proto::v1::{BoundaryTransaction, QueueBoundary};
 use tidelog_state::queue::Boundary;
 use tidelog_types::batch::BatchKind;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, ProducerId};
-use tidelog_core::Error;
-use tidelog_core::partition::{LogReader, append_time_at, read_error, wait_until_readable};
 
 use super::Context;
 use crate::{Queue, interrupted};

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_core::{Error, limits};
 use tidelog_state::queue::Backlog;
 use tidelog_types::ErrorCode;
 use tokio::time::Instant;
-use tidelog_core::{Error, limits};
 
 use super::Context;
 use crate::Queue;

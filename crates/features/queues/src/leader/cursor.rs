@@ -1,10 +1,10 @@
 //! Moves a queue's cursor as far as its workers and its timers need.
 
+use tidelog_core::Error;
 use tidelog_state::queue::RecordInfo;
 use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 use tokio::time::Instant;
-use tidelog_core::Error;
 
 use super::Context;
 use super::active::{ActiveQueue, Head};

@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
 use futures_util::future::{FutureExt, ready};
+use tidelog_core::Error;
+use tidelog_core::features::Internals;
+use tidelog_core::partition::headers::{number_header, remove_header, set_header, text_header};
+use tidelog_core::security::permit::{Permit, Route};
 use tidelog_proto::v1::Record;
 use tidelog_state::queue::{DeathReason, Entry, EntryState};
 use tidelog_types::{Offset, PartitionId, Timestamp, queue};
-use tidelog_core::Error;
-use tidelog_core::partition::headers::{number_header, remove_header, set_header, text_header};
-use tidelog_core::security::permit::{Permit, Route};
 
 use super::Context;
 use super::targets::{discount_keys, targets};

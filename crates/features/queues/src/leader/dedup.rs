@@ -3,8 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tidelog_core::features::{Internals, Validation};
 use bytes::Bytes;
 use prost::Message;
+use tidelog_core::gate::{self, Decided, Turn};
+use tidelog_core::partition::headers::header;
+use tidelog_core::partition::{self, Need, Writer, resolve, serving};
+use tidelog_core::{Error, invalid, limits};
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{DispatchResponse, InspectOperation, Record};
@@ -12,11 +17,6 @@ use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, Timestamp, queue};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use tidelog_core::features::Validation;
-use tidelog_core::gate::{self, Decided, Turn};
-use tidelog_core::partition::headers::header;
-use tidelog_core::partition::{self, Need, Writer, resolve, serving};
-use tidelog_core::{Error, invalid, limits};
 
 use super::{Context, Job};
 use crate::{QueueId, deleted, interrupted, is_made_up};
@@ -119,7 +119,9 @@ async fn write(turn: &Turn<'_>, records: &[Record]) -> Result<Offset, Error> {
     let replica = serving(cluster, group, Need::Leader)?.replica;
     if let Some(rules) = replica.batch_rules().content {
         let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
-        Validation { core, cluster, topic: &replica.topic, rules, batch: &batch, deadline }.run().await?;
+        Validation { core, cluster, topic: &replica.topic, rules, batch: &batch, deadline }
+            .run()
+            .await?;
     }
     turn.append(batch, Writer::Producer { is_broker: true, is_transactional: false }).await
 }

@@ -10,21 +10,23 @@ use std::future::pending;
 use std::sync::Arc;
 
 use tidelog_core::features::Internals;
+use tidelog_core::{Error, Limit};
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_raft::Leadership;
-use tidelog_state::queue::{Backlog, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Table, TableChange};
+use tidelog_state::queue::{
+    Backlog, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Table, TableChange,
+};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, LogPosition};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
-use tidelog_core::{Error, Limit};
 
-use crate::{QueueRuntime, Queue, QueueId, deleted, interrupted};
 use super::active::{ActiveQueue, Response};
 use super::dead_letters::Written;
 use super::{Context, Job};
+use crate::{Queue, QueueId, QueueRuntime, deleted, interrupted};
 
 /// A round takes no more operations once this many entries have changed.
 const CHANGES_PER_ROUND_MAX: usize = 4_096;
@@ -307,7 +309,13 @@ impl Dispatcher {
             }
             board.push(queue.report(&self.cx));
         }
-        self.cx.core.runtime::<QueueRuntime>().progress.0.locked().insert(self.cx.partition.group(), board);
+        self.cx
+            .core
+            .runtime::<QueueRuntime>()
+            .progress
+            .0
+            .locked()
+            .insert(self.cx.partition.group(), board);
     }
 
     fn finish_dead_letters(&mut self, written: Written) {

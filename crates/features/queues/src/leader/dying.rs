@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_core::Error;
 use tidelog_core::features::Internals;
 use tidelog_proto::v1::{ReviveOperation, SetAsideRecord};
 use tidelog_state::queue::{Backlog, EntryState};
@@ -15,13 +16,12 @@ use tidelog_types::queue::DropReason;
 use tidelog_types::{ErrorCode, Offset, Timestamp, canary};
 use tokio::time::Instant;
 use tracing::warn;
-use tidelog_core::Error;
 
-use crate::{QueueRuntime, QueueId, digest};
 use super::Context;
 use super::active::ActiveQueue;
 use super::dead_letters::{Letter, Letters, Written};
 use super::records::IfRemote;
+use crate::{QueueId, QueueRuntime, digest};
 
 /// The most records and bytes that are being dead-lettered at once, per queue.
 const LETTERS_MAX: usize = 256;

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use tidelog_core::Error;
 use tidelog_types::{Offset, Timestamp};
 use tokio::time::Instant;
-use tidelog_core::Error;
 
 use super::Context;
 use super::active::ActiveQueue;

@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tidelog_core::Error;
 use tidelog_proto::v1::{DispatchResponse, LeaseOperation, LeasedRecord};
 use tidelog_state::queue::LeaseId;
 use tidelog_types::queue::DropReason;
 use tidelog_types::{ErrorCode, Offset, Timestamp};
 use tokio::time::Instant;
 use tracing::debug;
-use tidelog_core::Error;
 
 use super::active::{ActiveQueue, Body, Response};
 use super::stored::Stored;

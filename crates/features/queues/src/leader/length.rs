@@ -1,8 +1,8 @@
 //! Keeps a queue within its limits on ready records and their bytes.
 
+use tidelog_core::Error;
 use tidelog_types::{Timestamp, canary};
 use tokio::time::Instant;
-use tidelog_core::Error;
 
 use super::Context;
 use super::active::ActiveQueue;

@@ -43,20 +43,20 @@ mod targets;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_core::cluster::hosted::Replica;
+use tidelog_core::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use tidelog_core::features::Internals;
+use tidelog_core::partition::{led_partition, wait_until_readable};
+use tidelog_core::{Core, Error, invalid};
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{DispatchRequest, DispatchResponse};
 use tidelog_raft::Partition;
 use tidelog_types::{LogIndex, PartitionId, RaftGroupId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
-use tidelog_core::cluster::hosted::Replica;
-use tidelog_core::cluster::{CATCH_UP_TIMEOUT, Cluster};
-use tidelog_core::partition::{led_partition, wait_until_readable};
-use tidelog_core::{Core, Error, invalid};
 
-use crate::{QueueRuntime, Queue, QueueId, deleted, interrupted};
 pub(crate) use self::progress::{ProgressBoard, QueueStatus};
+use crate::{Queue, QueueId, QueueRuntime, deleted, interrupted};
 
 /// How often the broker restarts the dispatchers that have ended, if no call or metadata change
 /// does that first.
@@ -162,7 +162,9 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
             core.runtime::<QueueRuntime>().topic_changes.notify_all();
         }
         let machine = cluster.machine();
-        core.runtime::<QueueRuntime>().publishers.close_unless(|(queue, _)| machine.queues().get(*queue).is_some());
+        core.runtime::<QueueRuntime>()
+            .publishers
+            .close_unless(|(queue, _)| machine.queues().get(*queue).is_some());
     }
 }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use prost::Message;
+use tidelog_core::partition::resolve;
+use tidelog_core::{Error, invalid};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{OffsetSpec, QueueCheckpoint, QueueLane, UnfinishedRecord};
 use tidelog_state::queue::{Backlog, Boundary, ENTRIES_PER_QUEUE_MAX, EntryState, Replay};
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, Timestamp};
-use tidelog_core::partition::resolve;
-use tidelog_core::{Error, invalid};
 
 use super::Context;
 use super::active::ActiveQueue;

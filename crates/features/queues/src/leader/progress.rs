@@ -12,19 +12,19 @@ use tidelog_types::{Offset, PartitionId, RaftGroupId};
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::{QueueRuntime, Queue};
 use super::Context;
 use super::active::ActiveQueue;
+use crate::{Queue, QueueRuntime};
 
 /// The latest status of the queues in each partition that has a dispatcher.
 #[derive(Debug, Default)]
-pub(crate) struct ProgressBoard(pub(super) Mutex<BTreeMap<RaftGroupId, Vec<QueueStatus>>>);
+pub struct ProgressBoard(pub(super) Mutex<BTreeMap<RaftGroupId, Vec<QueueStatus>>>);
 
 /// One queue in one partition.
 #[derive(Clone, Debug)]
-pub(crate) struct QueueStatus {
-    pub(crate) queue: Arc<Queue>,
-    pub(crate) partition: PartitionId,
+pub struct QueueStatus {
+    pub queue: Arc<Queue>,
+    pub partition: PartitionId,
     pub(crate) progress: QueuePartition,
     /// The size of the queue's table, which is smaller while other queues fill the partition's.
     pub(crate) entries_max: usize,
@@ -33,12 +33,12 @@ pub(crate) struct QueueStatus {
     /// When it last read a record whose key belongs in another partition.
     pub(crate) misplaced_at: Option<Instant>,
     /// The deliveries and acks under this leader.
-    pub(crate) delivered: u64,
-    pub(crate) acked: u64,
+    pub delivered: u64,
+    pub acked: u64,
 }
 
 impl ProgressBoard {
-    pub(crate) fn all(&self) -> Vec<QueueStatus> {
+    pub fn all(&self) -> Vec<QueueStatus> {
         self.0.locked().values().flatten().cloned().collect()
     }
 }

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
+use tidelog_core::partition::{self, Batches, LogReader, is_visible, key_placement};
+use tidelog_core::{Error, Reservation};
 use tidelog_state::queue::Backlog;
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, Offset};
 use tokio::time::Instant;
-use tidelog_core::partition::{key_placement, self, Batches, LogReader, is_visible};
-use tidelog_core::{Error, Reservation};
 
 use super::Context;
 use super::stored::{Decoder, Stored};

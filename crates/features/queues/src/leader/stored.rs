@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use tidelog_core::limits;
+use tidelog_core::partition::headers::{number_header, remove_header, set_header};
 use tidelog_proto::v1::{Record, RecordHeader};
 use tidelog_state::queue::RecordInfo;
 use tidelog_types::batch::{self, BatchKind, BatchView, SharedBatch};
 use tidelog_types::partitioner::{KeyPlacement, murmur2};
 use tidelog_types::{Offset, ProducerId, Timestamp, canary, queue};
-use tidelog_core::limits;
-use tidelog_core::partition::headers::{number_header, remove_header, set_header};
 
 /// A later due time is a mistake, such as a time in microseconds, and would block its key for ever.
 /// A produced record is not held to the limit of 30 days, because that would deliver it early.

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use tidelog_core::Error;
 use tidelog_state::queue::{ENTRIES_PER_QUEUE_MAX, RecordInfo};
 use tidelog_types::{Offset, Timestamp};
-use tidelog_core::Error;
 
 use super::Context;
 use super::active::ActiveQueue;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use tidelog_proto::v1::Record;
-use tidelog_metadata::{Hop, Machine, RouteRef};
-use tidelog_state::queue::DeathReason;
-use tidelog_types::{ErrorCode, Timestamp};
 use tidelog_core::config::AuthorizationMode;
 use tidelog_core::partition::headers::{header, remove_header, set_header, text_header};
 use tidelog_core::security::permit::Route;
 use tidelog_core::{Error, invalid};
+use tidelog_metadata::{Hop, Machine, RouteRef};
+use tidelog_proto::v1::Record;
+use tidelog_state::queue::DeathReason;
+use tidelog_types::{ErrorCode, Timestamp};
 
 use super::Context;
 use super::dead_letters::Letter;

@@ -10,13 +10,13 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tidelog_core::{Error, limits};
 use tidelog_proto::v1::Receipt;
 use tidelog_types::queue::{LEASE_MAX, RECORDS_PER_CALL_MAX};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
-use tidelog_core::{Error, limits};
 
 use super::Target;
 use super::credit::CreditGuard;

@@ -2,12 +2,14 @@
 //! been copied from a delivery.
 
 use prost::Message;
-use tidelog_proto::v1::Record;
-use tidelog_metadata::Machine;
-use tidelog_types::{ErrorCode, Timestamp, queue};
 use tidelog_core::auth::Principal;
-use tidelog_core::partition::headers::{header, number_header, remove_header, set_header, text_header};
+use tidelog_core::partition::headers::{
+    header, number_header, remove_header, set_header, text_header,
+};
 use tidelog_core::{Error, Session, invalid, limits};
+use tidelog_metadata::Machine;
+use tidelog_proto::v1::Record;
+use tidelog_types::{ErrorCode, Timestamp, queue};
 
 use crate::{Queue, is_made_up};
 

@@ -14,16 +14,18 @@ pub(crate) mod settle;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use bytes::Bytes;
 use prost::Message;
-use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_proto::v1::{DispatchRequest, DispatchResponse, InspectOperation, LeaseOperation, QueuePartition};
-use tidelog_types::{ErrorCode, PartitionId, RaftGroupId};
-use tokio::time::{Instant, timeout};
 use tidelog_core::cluster::Cluster;
 use tidelog_core::cluster::route::{LeaderCall, Policy, Repeat};
-use tidelog_core::{limits, produce, Core, Error};
+use tidelog_core::features::Internals;
+use tidelog_core::{Core, Error, limits, produce};
+use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_proto::v1::{
+    DispatchRequest, DispatchResponse, InspectOperation, LeaseOperation, QueuePartition,
+};
+use tidelog_types::{ErrorCode, PartitionId, RaftGroupId};
+use tokio::time::{Instant, timeout};
 
 use crate::{Queue, deleted, leader};
 

@@ -6,23 +6,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use prost::Message;
+use tidelog_core::cluster::Cluster;
+use tidelog_core::features::Internals;
+use tidelog_core::partition::headers::{header, set_header};
+use tidelog_core::partition::{self, Sequence};
+use tidelog_core::security::permit::Permit;
+use tidelog_core::{Core, Error, Limit, limits};
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{AppendUniqueOperation, InspectOperation, Record};
 use tidelog_types::{ErrorCode, ProducerEpoch, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
-use tidelog_core::cluster::Cluster;
-use tidelog_core::partition::headers::{header, set_header};
-use tidelog_core::partition::{self, Sequence};
-use tidelog_core::security::permit::Permit;
-use tidelog_core::{Core, Error, Limit, limits};
 
-use crate::{QueueRuntime, Overflow, Queue, Start, deleted, made_up_id};
 use super::{Target, malformed};
+use crate::{Overflow, Queue, QueueRuntime, Start, deleted, made_up_id};
 
 /// The size at which a batch is full, unless the topic allows less.
 const BATCH_BYTES_TARGET: usize = 512 << 10;
@@ -82,7 +82,8 @@ pub(crate) async fn publish(
         partition,
     };
     let key = (queue.id, target.group());
-    let mailbox = core.runtime::<QueueRuntime>().publishers.mailbox(key, |records| run(target, records));
+    let mailbox =
+        core.runtime::<QueueRuntime>().publishers.mailbox(key, |records| run(target, records));
     let ((reply, result), deadline) = (oneshot::channel(), Instant::now() + limits::QUEUE_TIMEOUT);
     // If the task has ended, this drops `reply`.
     drop(mailbox.send(Outgoing { record, deadline, reply }).await);

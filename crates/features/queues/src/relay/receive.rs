@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
+use tidelog_core::{Error, limits};
+use tidelog_metadata::Machine;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{LeaseOperation, QueueDelivery, Receipt, Record};
-use tidelog_metadata::Machine;
 use tidelog_types::{ErrorCode, Offset};
 use tokio::time::{Instant, sleep};
-use tidelog_core::{Error, limits};
 
 use super::{ATTEMPT_TIMEOUT, Target, malformed, settle};
 use crate::{Action, SettleOutcome};

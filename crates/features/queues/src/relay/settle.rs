@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use tidelog_core::Error;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{self, PeerSettlement, Receipt, SettleAction, SettleOperation};
 use tidelog_types::queue::{ERROR_BYTES_MAX, RECORDS_PER_CALL_MAX};
 use tokio::time::Instant;
-use tidelog_core::Error;
 
 use super::{Target, malformed};
 use crate::{Action, SettleOutcome};

@@ -1,10 +1,13 @@
 //! The calls of `BackupService`.
 
-use tidelog_proto::v1::{CheckBackupRequest, CheckBackupResponse, ClaimStoreRequest, ClaimStoreResponse, FlushBackupRequest, FlushBackupResponse};
-use tidelog_metadata::Custody;
-use tidelog_types::ErrorCode;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, Session};
+use tidelog_metadata::Custody;
+use tidelog_proto::v1::{
+    CheckBackupRequest, CheckBackupResponse, ClaimStoreRequest, ClaimStoreResponse,
+    FlushBackupRequest, FlushBackupResponse,
+};
+use tidelog_types::ErrorCode;
 
 use super::{begin, store_failed};
 use crate::custody::newer_uploads;

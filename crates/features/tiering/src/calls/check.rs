@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures_util::FutureExt;
+use tidelog_core::partition::led_partition;
+use tidelog_core::security::audit::changes::Change;
+use tidelog_core::{Error, Session};
 use tidelog_proto::v1::{CheckRemoteRequest, CheckRemoteResponse};
 use tidelog_raft::Partition;
 use tidelog_remote::ObjectKind;
 use tidelog_state::archive::{Damage, ObjectId, Row};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId};
-use tidelog_core::partition::led_partition;
-use tidelog_core::security::audit::changes::Change;
-use tidelog_core::{Error, Session};
 
 use super::{ask_leader, begin, busy, store_failed, to_leader};
 use crate::integrity::{Verdict, known_damage};

@@ -1,13 +1,15 @@
 //! `DescribeRemote`.
 
-use tidelog_core::features::Internals;
-use tidelog_proto::v1::{DescribeRemoteRequest, DescribeRemoteResponse, RemotePartition, RemoteTopic, RestorableTopic};
-use tidelog_metadata::{Machine, TierMode, Topic};
-use tidelog_types::{PartitionId, RaftGroupId};
 use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::features::Internals;
 use tidelog_core::topics::changes::find_topic;
 use tidelog_core::{Error, Session};
+use tidelog_metadata::{Machine, TierMode, Topic};
 use tidelog_mirrors::move_reports;
+use tidelog_proto::v1::{
+    DescribeRemoteRequest, DescribeRemoteResponse, RemotePartition, RemoteTopic, RestorableTopic,
+};
+use tidelog_types::{PartitionId, RaftGroupId};
 
 use crate::deleted::expiry;
 use crate::restore::report;

@@ -4,21 +4,24 @@ use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_proto::v1::{FlushRemoteRequest, FlushRemoteResponse};
-use tidelog_raft::Partition;
-use tidelog_types::{PartitionId, RaftGroupId, TopicId};
-use tokio::time::{Instant, timeout};
 use tidelog_core::cluster::route::LeaderCall;
 use tidelog_core::partition::led_partition;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, Session};
+use tidelog_proto::v1::{FlushRemoteRequest, FlushRemoteResponse};
+use tidelog_raft::Partition;
+use tidelog_types::{PartitionId, RaftGroupId, TopicId};
+use tokio::time::{Instant, timeout};
 
-use super::{ROUTE_TIMEOUT, TO_LEADER, WORK_TIMEOUT, ask_leader, begin, busy, store_failed, to_leader, worker};
+use super::{
+    ROUTE_TIMEOUT, TO_LEADER, WORK_TIMEOUT, ask_leader, begin, busy, store_failed, to_leader,
+    worker,
+};
 use crate::eviction::Scope;
 use crate::leader::Job;
 use crate::store::{Context, concurrently, damage};
 use crate::worker::Worker;
-use crate::{StoreError, upload_order, failed};
+use crate::{StoreError, failed, upload_order};
 
 /// What a flush uploads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +89,9 @@ fn on_leader<'a>(
         } else if request.records_only {
             flush_records(cx, &partition).await?;
         } else {
-            upload_order::clear(cx, &partition, &*worker(cx, group)?).await.map_err(store_failed)?;
+            upload_order::clear(cx, &partition, &*worker(cx, group)?)
+                .await
+                .map_err(store_failed)?;
             ask_leader(cx, group, Job::Flush).await?;
             if request.evict {
                 evict(cx, group).await?;

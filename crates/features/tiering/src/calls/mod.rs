@@ -9,24 +9,24 @@ mod restore;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::cluster::route::{LeaderCall, Policy, Repeat, is_temporary};
 use tidelog_core::features::Internals;
+use tidelog_core::{Error, Session, invalid};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, RaftGroupId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use tidelog_core::auth::{Operation, Resource};
-use tidelog_core::cluster::route::{LeaderCall, Policy, Repeat, is_temporary};
-use tidelog_core::{Error, Session, invalid};
 
-use crate::{TieringRuntime, StoreError};
-use crate::leader::Job;
-use crate::store::Context;
-use crate::worker::Shared;
 pub(crate) use self::backup::{check_backup, claim_store, flush_backup};
 pub(crate) use self::check::check;
 pub(crate) use self::describe::describe;
 pub(crate) use self::flush::flush;
 pub(crate) use self::restore::{restore_cluster, restore_topic};
+use crate::leader::Job;
+use crate::store::Context;
+use crate::worker::Shared;
+use crate::{StoreError, TieringRuntime};
 
 /// How long a call looks for the leader, and how long that may then work.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);

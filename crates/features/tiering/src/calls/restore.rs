@@ -1,19 +1,21 @@
 //! `RestoreCluster` and `RestoreTopic`: preview a restore, and start it.
 
 use futures_util::FutureExt;
-use tidelog_proto::v1::{RestoreClusterRequest, RestoreClusterResponse, RestoreTopicRequest, RestoreTopicResponse};
-use tidelog_remote::Folder;
-use tidelog_state::ClusterId;
-use tidelog_metadata::{Command, Custody, Machine, RestorePlan, TieringChange};
-use tidelog_state::partition::WriteMode;
-use tidelog_types::inventory::Path;
-use tidelog_types::{ErrorCode, Timestamp, TopicId};
-use tracing::info;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::cluster::rejected;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, Session, invalid, limits};
+use tidelog_metadata::{Command, Custody, Machine, RestorePlan, TieringChange};
 use tidelog_mirrors::move_reports;
+use tidelog_proto::v1::{
+    RestoreClusterRequest, RestoreClusterResponse, RestoreTopicRequest, RestoreTopicResponse,
+};
+use tidelog_remote::Folder;
+use tidelog_state::ClusterId;
+use tidelog_state::partition::WriteMode;
+use tidelog_types::inventory::Path;
+use tidelog_types::{ErrorCode, Timestamp, TopicId};
+use tracing::info;
 
 use super::{begin, store_failed};
 use crate::custody::Intent;

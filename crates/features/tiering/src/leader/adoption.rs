@@ -8,6 +8,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use tidelog_core::features::Internals;
+use tidelog_core::partition::{append_mirrored, decode};
+use tidelog_mirrors::copy_batches;
 use tidelog_remote::{Access, RemoteLog};
 use tidelog_state::archive::{Archive, ArchiveCommand, Manifest, PartitionBackup};
 use tidelog_state::partition::{ModeCommand, RESTORE_REVISION, SourceCheckpoint, WriteMode};
@@ -15,16 +17,14 @@ use tidelog_state::queue::{Start, Table};
 use tidelog_types::Offset;
 use tidelog_types::batch::{Batch, BatchKind};
 use tracing::info;
-use tidelog_mirrors::copy_batches;
-use tidelog_core::partition::{append_mirrored, decode};
 
-use crate::{TieringRuntime, StoreError, call_failed, failed};
 use super::{Leader, Step};
 use crate::custody::Intent;
-use crate::upload_order::has_unsaved_letters;
 use crate::restore::archived::{Archived, shortfall};
 use crate::restore::{queues, report};
 use crate::store::damage;
+use crate::upload_order::has_unsaved_letters;
+use crate::{StoreError, TieringRuntime, call_failed, failed};
 
 impl Leader<'_> {
     pub(super) async fn adopt(&mut self) -> Result<Step, StoreError> {

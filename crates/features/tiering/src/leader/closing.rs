@@ -3,8 +3,8 @@
 //! The records that every replica still has must stay. So the leader first commits that the replicas
 //! stop evicting, then asks each where its log starts, and trims the partition to the highest of those.
 
-use tidelog_state::archive::{Archive, ArchiveCommand, Extent};
 use tidelog_metadata::TierMode;
+use tidelog_state::archive::{Archive, ArchiveCommand, Extent};
 use tidelog_types::Offset;
 use tracing::info;
 

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tidelog_remote::ObjectKind;
-use tidelog_state::archive::{Archive, ArchiveCommand, Manifest, PAGE_ROWS, PartitionBackup, Provenance};
+use tidelog_core::partition::append_time_at;
 use tidelog_metadata::{TierMode, TierPolicy};
+use tidelog_remote::ObjectKind;
+use tidelog_state::archive::{
+    Archive, ArchiveCommand, Manifest, PAGE_ROWS, PartitionBackup, Provenance,
+};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Timestamp, canary};
 use tokio::time::Instant;
 use tracing::info;
-use tidelog_core::partition::append_time_at;
 
 use super::Leader;
-use crate::upload_order::Capture;
 use crate::store::damage;
+use crate::upload_order::Capture;
 use crate::{StoreError, failed};
 
 impl Leader<'_> {

@@ -12,11 +12,11 @@ use tidelog_types::batch::{SharedBatch, gap_batches};
 use tidelog_types::{Offset, Timestamp};
 use tracing::warn;
 
-use crate::{TieringRuntime, StoreError};
 use super::Leader;
 use crate::listing::best_at;
 use crate::restore::archived::Archived;
 use crate::store::{concurrently, damage};
+use crate::{StoreError, TieringRuntime};
 
 impl Leader<'_> {
     /// Uploads a gap. Retention counts from `appended`, as it did for the lost records.

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use tidelog_state::archive::{ArchiveCommand, Damage, ObjectId, Row};
 use tidelog_metadata::TierMode;
+use tidelog_state::archive::{ArchiveCommand, Damage, ObjectId, Row};
 use tidelog_types::{BrokerId, FeatureLevel, Offset};
 use tokio::time::Instant;
 use tracing::error;

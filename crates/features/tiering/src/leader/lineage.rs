@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use tidelog_core::partition::epoch_end;
 use tidelog_remote::ObjectKind;
 use tidelog_state::archive::ObjectId;
 use tidelog_types::{Durability, LogIndex, Offset, Term};
-use tidelog_core::partition::epoch_end;
 
 use super::repair::Evidence;
 use super::{Leader, Loss};

@@ -33,17 +33,17 @@ use std::collections::BTreeSet;
 use std::ops::{Deref, Range};
 
 use futures_util::FutureExt;
-use tidelog_state::archive::{Manifest, ObjectId};
 use tidelog_metadata::TierMode;
+use tidelog_state::archive::{Manifest, ObjectId};
 use tidelog_types::{Offset, Term};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::healing::Healer;
+pub(crate) use self::repair::{Evidence, Loss};
 use self::sweep::Sweeper;
 use crate::worker::{Request, Worker};
 use crate::{StoreError, failed};
-pub(crate) use self::repair::{Evidence, Loss};
 
 /// A worker, during one term in which its replica leads.
 #[derive(Debug, derive_more::Deref)]

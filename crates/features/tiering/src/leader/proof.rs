@@ -44,8 +44,8 @@ pub(super) fn prove(listed: &[Row], offsets: &Range<Offset>, checksum: u32) -> O
 
 #[cfg(test)]
 mod tests {
-    use tidelog_state::archive::{Extent, ObjectId, Origin, RowKind};
     use tidelog_state::ClusterId;
+    use tidelog_state::archive::{Extent, ObjectId, Origin, RowKind};
     use tidelog_types::{Term, TopicId};
 
     use super::*;

@@ -3,22 +3,22 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tidelog_core::Error;
+use tidelog_core::features::Internals;
+use tidelog_core::partition::{append_time_at, wait_until_readable};
+use tidelog_metadata::TierPolicy;
 use tidelog_remote::{OBJECT_BYTES, ObjectBuilder};
 use tidelog_state::archive::Row;
-use tidelog_metadata::TierPolicy;
 use tidelog_types::Offset;
 use tidelog_types::sync::MutexExt;
 use tokio::time::Instant;
-use tidelog_core::Error;
-use tidelog_core::partition::{append_time_at, wait_until_readable};
 
-use crate::{TieringRuntime, StoreError, call_failed, failed};
 use super::Leader;
 use crate::copies::Source;
 use crate::worker::Oldest;
+use crate::{StoreError, TieringRuntime, call_failed, failed};
 
 impl Leader<'_> {
     /// The first offset that is not uploaded. Retention may have overtaken the archive.

@@ -132,10 +132,7 @@ impl Archived {
 
 /// Says what is missing if a backup that ends at `found` should reach `expected`. `None` stands for no backup,
 /// which is less than an empty one.
-pub(crate) fn shortfall(
-    found: Option<Offset>,
-    expected: Option<Offset>,
-) -> Option<String> {
+pub(crate) fn shortfall(found: Option<Offset>, expected: Option<Offset>) -> Option<String> {
     let expected = expected.filter(|expected| found < Some(*expected))?;
     Some(match found {
         Some(found) => format!(
@@ -154,8 +151,8 @@ fn hole(folder: &Folder, offset: Offset) -> StoreError {
 
 #[cfg(test)]
 mod tests {
-    use tidelog_state::archive::{Extent, RowKind};
     use tidelog_state::ClusterId;
+    use tidelog_state::archive::{Extent, RowKind};
     use tidelog_types::{Term, TopicId};
 
     use super::*;

@@ -1,9 +1,9 @@
 //! Reads the snapshots that the store has of a cluster.
 
+use tidelog_metadata::Machine;
 use tidelog_remote::Folder;
 use tidelog_state::archive::RecoveryPoints;
-use tidelog_state::{group, ClusterId};
-use tidelog_metadata::Machine;
+use tidelog_state::{ClusterId, group};
 use tidelog_types::Timestamp;
 
 use crate::store::{Context, concurrently, parse_cluster};

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_state::group::{Group, OffsetChange};
-use tidelog_metadata::{Machine, Topic};
-use tidelog_types::{RaftGroupId, TopicId};
 use tidelog_core::coordinator::coordinators;
 use tidelog_core::groups::COPIED;
+use tidelog_metadata::{Machine, Topic};
+use tidelog_state::group::{Group, OffsetChange};
+use tidelog_types::{RaftGroupId, TopicId};
 
 use super::backup;
 use super::offsets::{bounds, missing, send_all, within};

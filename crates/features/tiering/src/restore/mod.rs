@@ -26,8 +26,8 @@ use tidelog_metadata::TieringChange;
 use tidelog_types::{PartitionId, RaftGroupId, TopicId};
 use tracing::info;
 
-use crate::{TieringRuntime, StoreError, status};
 use crate::store::Context;
+use crate::{StoreError, TieringRuntime, status};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -4,8 +4,8 @@ use tidelog_types::AUDIT_TOPIC;
 use tidelog_types::inventory::Path;
 
 use super::preview::{ClusterPreview, TopicPreview};
-use crate::upload_order::has_unsaved_letters;
 use crate::store::Context;
+use crate::upload_order::has_unsaved_letters;
 
 /// The most names in a note.
 const NAMES_MAX: usize = 20;
@@ -96,10 +96,7 @@ pub(crate) fn expiring(topics: &[TopicPreview], keeps_expired: bool) -> Option<S
 }
 
 /// `text`, followed by the first of `names`, if there are any.
-pub(crate) fn listing(
-    text: &str,
-    mut names: impl Iterator<Item = String>,
-) -> Option<String> {
+pub(crate) fn listing(text: &str, mut names: impl Iterator<Item = String>) -> Option<String> {
     let mut first = Vec::from_iter(names.by_ref().take(NAMES_MAX));
     first.extend(
         Some(names.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")),

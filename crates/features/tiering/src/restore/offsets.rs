@@ -5,17 +5,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_proto::v1::{RestoreOffsetsRequest, RestoreOffsetsResponse};
-use tidelog_state::group::{Command, Group, Machine, OffsetChange};
-use tidelog_state::ClusterId;
-use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
-use tokio::time::Instant;
 use tidelog_core::cluster::hosted::ReplicaState;
 use tidelog_core::cluster::route::LeaderCall;
 use tidelog_core::cluster::{Cluster, rejected};
 use tidelog_core::coordinator::{TO_COORDINATOR, create_coordinators, not_coordinator};
 use tidelog_core::groups::COPIED;
 use tidelog_core::{Error, invalid};
+use tidelog_proto::v1::{RestoreOffsetsRequest, RestoreOffsetsResponse};
+use tidelog_state::ClusterId;
+use tidelog_state::group::{Command, Group, Machine, OffsetChange};
+use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
+use tokio::time::Instant;
 
 use super::backup;
 use super::preview::missing_offsets;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tidelog_metadata::{Machine, TierMode, Topic};
 use tidelog_proto::v1::RestoredTopic;
 use tidelog_state::archive::RecoveryPoints;
-use tidelog_state::{group, ClusterId};
-use tidelog_metadata::{Machine, TierMode, Topic};
 use tidelog_state::partition::{CLOCK_STEP_MS_MAX, WriteMode};
+use tidelog_state::{ClusterId, group};
 use tidelog_types::{FeatureLevel, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
 
 use super::archived::{Archived, shortfall};

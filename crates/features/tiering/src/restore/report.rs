@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_state::ClusterId;
+use tidelog_core::Error;
 use tidelog_metadata::{Machine, MoveReport};
+use tidelog_mirrors::{SafeOffsets, move_reports, rewind_groups, status};
+use tidelog_state::ClusterId;
 use tidelog_types::inventory::Path;
 use tidelog_types::{AUDIT_TOPIC, ErrorCode, RaftGroupId};
-use tidelog_mirrors::{SafeOffsets, rewind_groups, status, move_reports};
-use tidelog_core::Error;
 
 use super::backup;
 use super::offsets::{Rewind, rewind_to};

@@ -21,10 +21,10 @@ use tidelog_terminal::progress::Step;
 use tidelog_terminal::{Column, Failure, Globals, Interrupt, Page};
 
 use self::writer::Shape;
+pub(super) use self::writer::{WriterArgs, run as run_writer};
 use self::writers::Writers;
 use super::interrupted;
 use super::quantity::{self, Unit};
-pub(super) use self::writer::{WriterArgs, run as run_writer};
 
 /// The number of concurrent writer processes, one per simulated replica.
 const WRITERS: u32 = 3;

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use tidelog_terminal::Failure;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
-use tidelog_terminal::Failure;
 
 use super::WRITERS;
 use super::writer::Shape;

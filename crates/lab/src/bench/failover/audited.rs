@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tidelog_client::{Client, PartitionId, Position, ReadRecord, RecordMetadata, Until};
-use tokio::time::Instant;
 use tidelog_terminal::Failure;
+use tokio::time::Instant;
 
 use super::ack_times::AckTimes;
 use crate::audit::{Ack, Ledger, Read, RecordId, Verdict, fingerprint};

@@ -22,8 +22,8 @@ use clap::Args;
 use rand::Rng;
 use serde::Serialize;
 use tidelog_client::Client;
-use tokio::time::Instant;
 use tidelog_terminal::{Column, Failure, Globals, Page};
+use tokio::time::Instant;
 
 use self::ack_times::AckTimes;
 use self::audited::Run;

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use tidelog_client::{Client, PartitionId, Producer, Record};
-use tokio::time::{Instant, sleep};
 use tidelog_terminal::{Failure, Globals};
+use tokio::time::{Instant, sleep};
 
 use super::usage::{Usage, idle, resident_mib};
 use super::{PartitionsArgs, Report};

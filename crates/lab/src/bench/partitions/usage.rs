@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use tidelog_terminal::Failure;
+use tokio::time::{Instant, sleep};
 
 use super::Idle;
 use crate::bench::process::{cpu_time, disk_bytes, open_files};

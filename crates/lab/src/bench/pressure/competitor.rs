@@ -3,19 +3,19 @@
 
 use std::convert::Infallible;
 use std::fs::{self, File};
-use std::{io, thread};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, thread};
 
 use futures_util::FutureExt;
 use rustix::process::setpriority_process;
 use tidelog_client::{Client, PartitionId, Position};
+use tidelog_terminal::{Failure, Globals};
 use tidelog_types::RaftGroupId;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-use tidelog_terminal::{Failure, Globals};
 
 use super::super::nodes;
 use super::super::payload::Payloads;

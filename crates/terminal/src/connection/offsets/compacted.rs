@@ -10,7 +10,7 @@ use tidelog_types::TopicName;
 use crate::Failure;
 
 /// Returns those of `topics` that exist and are compacted.
-pub(crate) async fn compacted_topics(
+pub async fn compacted_topics(
     admin: &Admin,
     topics: BTreeSet<TopicName>,
 ) -> Result<BTreeSet<TopicName>, Failure> {

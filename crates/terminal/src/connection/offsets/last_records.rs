@@ -27,7 +27,7 @@ const CONCURRENCY: usize = 8;
 
 /// For each partition, the range of offsets that holds its last `count` records, or all of its
 /// records if it has fewer.
-pub(crate) async fn last_records(
+pub async fn last_records(
     client: &Client,
     partitions: &[TopicPartition],
     count: u64,

@@ -7,16 +7,16 @@ use tidelog_client::Client;
 use tidelog_client::admin::{ListedOffset, OffsetAt};
 use tidelog_types::{Offset, TopicPartition};
 
-pub(crate) use compacted::compacted_topics;
-pub(crate) use last_records::last_records;
 use crate::Failure;
+pub use compacted::compacted_topics;
+pub use last_records::last_records;
 
 /// Looks up one offset in each partition, in the order of `partitions`. `at` selects which, such as
 /// the earliest or the latest.
 ///
 /// # Errors
 /// If the lookup fails for any partition.
-pub(crate) async fn list(
+pub async fn list(
     client: &Client,
     partitions: &[TopicPartition],
     at: OffsetAt,
@@ -25,7 +25,7 @@ pub(crate) async fn list(
 }
 
 /// Like [`list`], with everything that the brokers report.
-pub(crate) async fn look_up(
+pub async fn look_up(
     client: &Client,
     partitions: &[TopicPartition],
     at: OffsetAt,

@@ -2,7 +2,9 @@
 //! and a frame without its size prefix.
 
 use bytes::{Buf, Bytes};
-use tidelog_kafka_wire::{ApiKey, DecodeError, Message, decode_response_within, encode_response, messages};
+use tidelog_kafka_wire::{
+    ApiKey, DecodeError, Message, decode_response_within, encode_response, messages,
+};
 
 use crate::targets::verdict;
 

@@ -5,7 +5,9 @@ use std::fmt::Debug;
 use futures_util::future::FutureExt;
 use tidelog_kafka_wire::messages::*;
 use tidelog_kafka_wire::{Call, code};
-use tidelog_types::acl::AclOperation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+use tidelog_types::acl::AclOperation::{
+    Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
+};
 use tidelog_types::acl::ResourceType;
 
 use super::{ABSENT, GROUP, Kind, Row, TRANSACTIONAL_ID, on_group, on_transactional_id};

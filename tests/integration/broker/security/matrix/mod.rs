@@ -169,11 +169,11 @@ fn every_method_and_api_has_a_row() {
     assert_eq!(names(kafka::rows()), ApiKey::ALL.iter().map(|api| api.name().to_owned()).collect());
     assert_eq!(
         Vec::from_iter(console::rows().iter().map(|row| row.name)),
-        tidelog_broker::console_routes()
+        tidelog_console::console_routes()
     );
     assert_eq!(
         Vec::from_iter(registry::rows().iter().map(|row| row.name)),
-        tidelog_broker::registry_routes()
+        tidelog_registry_rest::registry_routes()
     );
 }
 

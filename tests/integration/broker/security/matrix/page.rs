@@ -74,7 +74,7 @@ fn the_page_matches_the_rows() {
         routes::table(),
     ]
     .concat();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/permissions.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/permissions.md");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).unwrap();
     }

@@ -6,7 +6,10 @@ use serde_json::json;
 use tidelog_amqp_wire::{Method, Table, Value};
 use tidelog_broker::config::AuthorizationMode;
 use tidelog_proto::v1::queue_service_client::QueueServiceClient;
-use tidelog_proto::v1::{CreateAclsRequest, CreateQueueRequest, DescribeQueueRequest, QueuePartition, QueueSettings, Record, RecordHeader, RedriveQueueRequest, SendRequest};
+use tidelog_proto::v1::{
+    CreateAclsRequest, CreateQueueRequest, DescribeQueueRequest, QueuePartition, QueueSettings,
+    Record, RecordHeader, RedriveQueueRequest, SendRequest,
+};
 use tidelog_types::acl::AclOperation::{self, All, Read, Write};
 use tidelog_types::acl::{Acl, Permission, ResourceType};
 use tidelog_types::queue::DEAD_LETTER_QUEUE;

@@ -1,10 +1,10 @@
 //! The limits of topics, consumer groups, transactions and monitoring.
 
+use tidelog_core::limits::*;
 use tidelog_state::group::{GROUPS_MAX, MEMBERS_MAX};
-use tidelog_state::{PARTITIONS_MAX, TOPICS_MAX};
 use tidelog_state::partition::OPEN_TRANSACTIONS_MAX;
 use tidelog_state::transaction::{IDS_MAX, PARTICIPANTS_MAX};
-use tidelog_core::limits::*;
+use tidelog_state::{PARTITIONS_MAX, TOPICS_MAX};
 
 use super::{Row, row, size, time};
 

@@ -1,7 +1,7 @@
 //! The limits of Kafka's protocol and of access control.
 
-use tidelog_metadata::{ACLS_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX};
 use tidelog_core::limits::*;
+use tidelog_metadata::{ACLS_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX};
 
 use super::{Row, row, size, time};
 

@@ -1,8 +1,8 @@
 //! The limits of memory, connections and messages.
 
-use tidelog_types::batch::{HEADERS_MAX, RECORDS_MAX};
 use tidelog_core::config::Config;
 use tidelog_core::limits::*;
+use tidelog_types::batch::{HEADERS_MAX, RECORDS_MAX};
 
 use super::{Row, keyed, row, size, time};
 

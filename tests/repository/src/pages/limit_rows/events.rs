@@ -1,9 +1,9 @@
 //! The limits of keys, causes and schemas.
 
-use tidelog_schema::DEPTH_MAX;
-use tidelog_metadata::{SCHEMAS_BYTES_MAX, SUBJECTS_MAX, VERSIONS_MAX};
-use tidelog_types::schema::SCHEMA_BYTES_MAX;
 use tidelog_core::limits::*;
+use tidelog_metadata::{SCHEMAS_BYTES_MAX, SUBJECTS_MAX, VERSIONS_MAX};
+use tidelog_schema::DEPTH_MAX;
+use tidelog_types::schema::SCHEMA_BYTES_MAX;
 
 use super::{Row, row, size};
 

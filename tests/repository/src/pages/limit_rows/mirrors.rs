@@ -1,8 +1,8 @@
 //! The limits of mirrors.
 
+use tidelog_core::limits::*;
 use tidelog_metadata::MIRRORS_MAX;
 use tidelog_state::partition::MIRROR_OFFSET_MAX;
-use tidelog_core::limits::*;
 
 use super::{Row, row, size};
 

@@ -1,8 +1,10 @@
 //! The limits of queues.
 
-use tidelog_metadata::{BINDINGS_MAX, EXCHANGE_BYTES_MAX, EXCHANGES_MAX, QUEUES_MAX};
-use tidelog_state::queue::{ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, QUEUES_PER_TOPIC_MAX};
 use tidelog_core::limits::*;
+use tidelog_metadata::{BINDINGS_MAX, EXCHANGE_BYTES_MAX, EXCHANGES_MAX, QUEUES_MAX};
+use tidelog_state::queue::{
+    ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, QUEUES_PER_TOPIC_MAX,
+};
 
 use super::{Row, row, size};
 

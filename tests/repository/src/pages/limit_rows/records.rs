@@ -1,8 +1,8 @@
 //! The limits of producing and fetching.
 
-use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 use tidelog_core::config::Config;
 use tidelog_core::limits::*;
+use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 
 use super::{Row, keyed, row, size, time};
 

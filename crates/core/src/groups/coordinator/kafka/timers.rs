@@ -9,8 +9,8 @@ use tidelog_types::{GroupName, MemberId};
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::coordinator::LocalCoordinator;
 use crate::Core;
+use crate::coordinator::LocalCoordinator;
 
 /// How long a group that has neither members nor offsets is kept before it is deleted. Tools expect
 /// to find a group whose consumers have just stopped, because Kafka deletes such groups only every

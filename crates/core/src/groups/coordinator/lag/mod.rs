@@ -18,8 +18,8 @@ pub(super) use self::lookups::list;
 use self::lookups::{AppendTimes, Logs};
 use self::schedule::Schedule;
 use self::series::{Series, series_of};
-use crate::{Limit, Core};
 use crate::cluster::Cluster;
+use crate::{Core, Limit};
 
 /// The interval between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,9 +30,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A consumer group's lag in one topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lag {
+pub struct Lag {
     /// Retained records that the group has not committed, summed over all partitions.
-    pub(crate) records: u64,
+    pub records: u64,
     /// Partitions in which retention has deleted records before the group committed them.
     pub(crate) overrun: u64,
     oldest: Oldest,
@@ -51,7 +51,7 @@ enum Oldest {
 
 impl Lag {
     /// The age of the oldest uncommitted record: zero without lag, and `None` if unknown.
-    pub(crate) fn age(&self, now: Timestamp) -> Option<Duration> {
+    pub fn age(&self, now: Timestamp) -> Option<Duration> {
         let ms = match self.oldest {
             Oldest::None => 0,
             Oldest::Unknown => return None,
@@ -78,7 +78,7 @@ impl Lag {
 
 /// The result of one lag measurement.
 #[derive(Debug, Default)]
-pub(crate) struct Measured {
+pub struct Measured {
     groups: Vec<Arc<GroupLags>>,
     /// The number of committed offsets in the groups beyond the limit.
     left_out: usize,
@@ -86,7 +86,7 @@ pub(crate) struct Measured {
 
 impl Measured {
     /// The lag by consumer group and topic.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = (&GroupName, &TopicLag)> {
+    pub fn topics(&self) -> impl Iterator<Item = (&GroupName, &TopicLag)> {
         self.groups.iter().flat_map(|lags| lags.topics.iter().map(|topic| (&lags.group, topic)))
     }
 
@@ -105,25 +105,25 @@ struct GroupLags {
 
 /// What was measured for one group in one topic.
 #[derive(Debug)]
-pub(crate) struct TopicLag {
-    pub(crate) topic: String,
+pub struct TopicLag {
+    pub topic: String,
     /// The lag in the partitions that have a commit, if there are any.
     pub(crate) of_committed: Option<Lag>,
     /// The same, with all records of the assigned partitions that have no commit. The metrics omit
     /// those: a consumer that starts at the end of an idle partition never commits, and would alert.
-    pub(crate) of_all: Lag,
+    pub of_all: Lag,
 }
 
 /// The latest lag measurement, and the time of the last scrape.
 #[derive(Debug, Default)]
-pub(crate) struct Lags {
+pub struct Lags {
     scraped: watch::Sender<Option<Instant>>,
     measured: Mutex<Arc<Measured>>,
 }
 
 impl Lags {
     /// Returns the latest measurement, and keeps measuring active for `IDLE_TIMEOUT`.
-    pub(crate) fn latest(&self) -> Arc<Measured> {
+    pub fn latest(&self) -> Arc<Measured> {
         self.scraped.send_replace(Some(Instant::now()));
         Arc::clone(&self.measured.locked())
     }

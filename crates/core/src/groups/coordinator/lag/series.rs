@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_state::group::Group;
 use tidelog_metadata::Machine;
+use tidelog_state::group::Group;
 use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId};
 
 use crate::groups::describe::members;

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tidelog_raft::CommandError;
-use tidelog_state::group::{AssignedTopics, Group, consumer_protocol};
 use tidelog_metadata::Machine;
+use tidelog_raft::CommandError;
 use tidelog_state::TOPICS_MAX;
+use tidelog_state::group::{AssignedTopics, Group, consumer_protocol};
 use tidelog_types::{FeatureLevel, GroupName, TopicName};
 use tokio::time::{Instant, timeout_at};
 
 use super::{added_to_committed_topics, start_candidates};
-use crate::coordinator::LocalCoordinator;
 use crate::Core;
+use crate::coordinator::LocalCoordinator;
 
 /// How long an assignment waits for newer metadata. Groups must rebalance without the controller.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);

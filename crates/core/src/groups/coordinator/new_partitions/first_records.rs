@@ -7,15 +7,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{ListOffsetsItem, OffsetBound, OffsetSpec};
-use tidelog_types::{ErrorCode, NodeId, Offset, Timestamp};
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{ErrorCode, NodeId, Offset, Timestamp};
 use tokio::time::{Instant, timeout_at};
 
 use super::super::lag::list;
 use super::Candidate;
-use crate::{Error, Core, limits};
 use crate::cluster::Cluster;
 use crate::cluster::route::Failure;
+use crate::{Core, Error, limits};
 
 /// The timeout for looking up the partitions' first records. It allows time for a leader election,
 /// but no more, because a joining member is waiting for the result.

@@ -28,19 +28,19 @@ mod rules;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_metadata::Machine;
 use tidelog_raft::CommandError;
 use tidelog_state::group::{Group, OffsetChange, Outcome, Topics};
-use tidelog_metadata::Machine;
 use tidelog_types::GroupName;
 use tokio::time::timeout;
 use tracing::info;
 
 use crate::coordinator::{LocalCoordinator, resolve};
 use crate::{Core, limits};
-use first_records::FirstRecord;
 pub(crate) use classic::start_assigned;
-pub(crate) use rules::{Candidate, added_to_committed_topics, matched_since_last_commit};
+use first_records::FirstRecord;
 pub(super) use rules::added_while_subscribed;
+pub(crate) use rules::{Candidate, added_to_committed_topics, matched_since_last_commit};
 
 /// How long storing one chunk of start offsets may take.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use tidelog_state::group::{AssignedTopics, Command, Group, OFFSETS_MAX, OffsetChange, Topics};
 use tidelog_metadata::Machine;
+use tidelog_state::group::{AssignedTopics, Command, Group, OFFSETS_MAX, OffsetChange, Topics};
 use tidelog_types::{GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId, TopicName};
 
 use super::first_records::FirstRecord;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use jiff::{Span, SpanRelativeTo};
-use tidelog_metadata::QueueChange;
-use tidelog_types::{ErrorCode, FeatureLevel, Timestamp};
 use tidelog_core::Error;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::security::audit::changes::Change;
+use tidelog_metadata::QueueChange;
+use tidelog_types::{ErrorCode, FeatureLevel, Timestamp};
 
 use super::ShareGroup;
 use crate::calls::Response;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use tidelog_core::{Error, invalid, limits};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, GroupName, MemberId, TopicId};
 use tokio::time::Instant;
-use tidelog_core::{Error, invalid, limits};
 
 /// How long a member stays without a heartbeat, as in Kafka.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);

@@ -10,23 +10,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::features::Internals;
-use tidelog_metadata::QueueChange;
-use tidelog_state::queue::SHARE_NAMESPACE_PREFIX;
-use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::cluster::Cluster;
 use tidelog_core::coordinator::not_coordinator;
+use tidelog_core::features::Internals;
 use tidelog_core::request::{at_most, group_name};
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, Limit, Session, limits};
+use tidelog_metadata::QueueChange;
+use tidelog_state::queue::SHARE_NAMESPACE_PREFIX;
+use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
 
-use crate::{QueueRuntime, QualifiedName, Start};
-use super::{Access, NewQueue, QueueHandle, Queues, Response};
 pub use self::configs::CONFIG_DEFAULTS;
-pub use self::members::Member;
 pub(super) use self::configs::interpret;
+pub use self::members::Member;
 pub(crate) use self::members::Members;
+use super::{Access, NewQueue, QueueHandle, Queues, Response};
+use crate::{QualifiedName, QueueRuntime, Start};
 
 /// How often members send heartbeats.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
@@ -62,17 +62,26 @@ impl Queues {
         let queues = queues.take_while(|queue| queue.is_of_share_group());
         let names: BTreeSet<_> = queues.map(|queue| &queue.group).collect();
         let visible = names.into_iter().filter(|name| {
-            self.session.may_list_kafka_group(name.as_str()) && coordinated_here(&cluster, name).is_some()
+            self.session.may_list_kafka_group(name.as_str())
+                && coordinated_here(&cluster, name).is_some()
         });
         visible
-            .map(|name| (name.to_string(), !self.session.core.runtime::<QueueRuntime>().share_members.of(name).is_empty()))
+            .map(|name| {
+                (
+                    name.to_string(),
+                    !self.session.core.runtime::<QueueRuntime>().share_members.of(name).is_empty(),
+                )
+            })
             .collect()
     }
 
     /// Whether a share group has this id.
     #[must_use]
     pub fn is_share_group(&self, id: &str) -> bool {
-        self.session.core.cluster().is_ok_and(|cluster| cluster.machine().queues().has_share_group(id))
+        self.session
+            .core
+            .cluster()
+            .is_ok_and(|cluster| cluster.machine().queues().has_share_group(id))
     }
 }
 
@@ -124,7 +133,8 @@ impl ShareGroup {
     /// `NOT_COORDINATOR` or `GROUP_ID_NOT_FOUND`.
     pub fn members(&self) -> Result<Vec<Member>, Error> {
         self.check_coordinator()?;
-        let members = self.queues.session.core.runtime::<QueueRuntime>().share_members.of(&self.name);
+        let members =
+            self.queues.session.core.runtime::<QueueRuntime>().share_members.of(&self.name);
         if members.is_empty() && !self.queues.is_share_group(self.name.as_str()) {
             return Err(Error::new(
                 ErrorCode::GroupIdNotFound,
@@ -140,7 +150,8 @@ impl ShareGroup {
     /// `NOT_COORDINATOR` or `NON_EMPTY_GROUP`.
     pub fn check_empty(&self) -> Result<(), Error> {
         self.check_coordinator()?;
-        match self.queues.session.core.runtime::<QueueRuntime>().share_members.of(&self.name).len() {
+        match self.queues.session.core.runtime::<QueueRuntime>().share_members.of(&self.name).len()
+        {
             0 => Ok(()),
             count => Err(Error::new(
                 ErrorCode::NonEmptyGroup,
@@ -228,10 +239,12 @@ impl ShareGroup {
     /// Whether a member had subscribed to a topic before that was created. All its records are then
     /// new to the group.
     fn has_awaited(&self, id: TopicId, topic: &str) -> bool {
-        self.queues.session.core.runtime::<QueueRuntime>().share_members.of(&self.name).iter().any(|member| {
-            member.topics.iter().any(|subscribed| subscribed == topic)
-                && member.assignment.iter().all(|(assigned, ..)| *assigned != id)
-        })
+        self.queues.session.core.runtime::<QueueRuntime>().share_members.of(&self.name).iter().any(
+            |member| {
+                member.topics.iter().any(|subscribed| subscribed == topic)
+                    && member.assignment.iter().all(|(assigned, ..)| *assigned != id)
+            },
+        )
     }
 
     fn check_coordinator(&self) -> Result<(), Error> {
