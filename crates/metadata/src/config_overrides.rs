@@ -93,11 +93,11 @@ impl ConfigOverrides {
 
     /// The value of a numeric config that has no [`ConfigKey`], if it is set in this scope.
     pub(crate) fn further_number(&self, name: &str) -> Option<i64> {
-        self.further_text(name)?.parse().ok()
+        self.raw_value(name)?.parse().ok()
     }
 
     /// The value of a config that has no [`ConfigKey`], if it is set in this scope.
-    pub(crate) fn further_text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn raw_value(&self, name: &str) -> Option<&str> {
         self.further.get(name).map(String::as_str)
     }
 

@@ -59,7 +59,7 @@ impl ConfigOverrides {
     #[must_use]
     pub fn key_config(&self) -> Option<KeyConfig<'_>> {
         let is_versioned = self.is_versioned();
-        (is_versioned || self.further_text(KEY_INDEX) == Some("true")).then(|| {
+        (is_versioned || self.raw_value(KEY_INDEX) == Some("true")).then(|| {
             let window = self.further_number(DEDUP_WINDOW_MS).unwrap_or(DEDUP_WINDOW_MS_DEFAULT);
             KeyConfig {
                 is_versioned,
@@ -72,7 +72,7 @@ impl ConfigOverrides {
     /// What a topic requires of the contents of its records, if anything.
     #[must_use]
     pub fn content_rules(&self) -> Option<ContentRules> {
-        let validation = |name| match self.further_text(name) {
+        let validation = |name| match self.raw_value(name) {
             Some("id") => SchemaValidation::Id,
             Some("full") => SchemaValidation::Full,
             _ => SchemaValidation::None,
@@ -80,7 +80,7 @@ impl ConfigOverrides {
         let rules = ContentRules {
             key: validation(KEY_SCHEMA_VALIDATION),
             value: validation(VALUE_SCHEMA_VALIDATION),
-            needs_cloud_events: self.further_text(RECORD_FORMAT) == Some("cloudevents"),
+            needs_cloud_events: self.raw_value(RECORD_FORMAT) == Some("cloudevents"),
         };
         (rules != ContentRules::default()).then_some(rules)
     }
@@ -88,13 +88,13 @@ impl ConfigOverrides {
     /// The hash that producers must use for keys, if the topic names one.
     #[must_use]
     pub fn key_hash(&self) -> Option<KeyHash> {
-        KeyHash::from_name(self.further_text(KEY_HASH)?)
+        KeyHash::from_name(self.raw_value(KEY_HASH)?)
     }
 
     /// Whether the topic has `key.versions`.
     #[must_use]
     pub fn is_versioned(&self) -> bool {
-        self.further_text(KEY_VERSIONS) == Some("true")
+        self.raw_value(KEY_VERSIONS) == Some("true")
     }
 
     /// The value that `key.versions` gives to another config.
@@ -110,7 +110,7 @@ impl ConfigOverrides {
     /// Checks that a topic's configs may replace `before`, and that they fit together.
     pub(crate) fn check_change(&self, before: &Self) -> Result<(), Rejection> {
         // An explicit `false` marks a topic into which an import writes records with their versions.
-        let is_reserved = before.further_text(KEY_VERSIONS).is_some();
+        let is_reserved = before.raw_value(KEY_VERSIONS).is_some();
         let problem = if before.is_versioned() && !self.is_versioned() {
             "key.versions cannot be turned off, because writers rely on the versions"
         } else if !is_reserved && self.is_versioned() {
@@ -136,7 +136,7 @@ impl ConfigOverrides {
              deleted key's version would start again: use cleanup.policy=compact to save space"
         } else if self.key_hash().is_some() {
             "a topic with key.versions cannot have key.hash, because the broker places its keys"
-        } else if self.further_text(KEY_INDEX) == Some("false") {
+        } else if self.raw_value(KEY_INDEX) == Some("false") {
             "a topic with key.versions cannot have key.index=false"
         } else {
             return Ok(());
@@ -145,6 +145,6 @@ impl ConfigOverrides {
     }
 
     fn delimiter(&self) -> &str {
-        self.further_text(KEY_PARTITION_DELIMITER).unwrap_or_default()
+        self.raw_value(KEY_PARTITION_DELIMITER).unwrap_or_default()
     }
 }

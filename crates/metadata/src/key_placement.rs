@@ -42,7 +42,7 @@ impl Machine {
         let Some(topic) = self.topics.get_mut(&id).filter(|topic| topic.is_read_by_hash()) else {
             return;
         };
-        if topic.configs.further_text(KEY_HASH_CONFIG).is_none() {
+        if topic.configs.raw_value(KEY_HASH_CONFIG).is_none() {
             let change = [(KEY_HASH_CONFIG, Some(KeyHash::default().name()))].into_iter();
             topic.configs.change(Catalog::Kafka, change).expect("the config is valid");
         }

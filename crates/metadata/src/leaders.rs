@@ -44,7 +44,7 @@ impl Machine {
     }
 
     pub(crate) fn leader_racks(&self, topic: TopicId) -> LeaderRacks<'_> {
-        let own = self.topic(topic).and_then(|topic| topic.configs.further_text(LEADER_RACKS));
-        LeaderRacks(own.or_else(|| self.configs.further_text(LEADER_RACKS)).unwrap_or_default())
+        let own = self.topic(topic).and_then(|topic| topic.configs.raw_value(LEADER_RACKS));
+        LeaderRacks(own.or_else(|| self.configs.raw_value(LEADER_RACKS)).unwrap_or_default())
     }
 }

@@ -11,9 +11,9 @@ impl Machine {
     #[must_use]
     pub fn partition_bytes_max(&self, topic: TopicId) -> Option<u64> {
         let topic = self.topic(topic).filter(|topic| !topic.id.is_internal())?;
-        let own = topic.configs.further_text(PARTITION_MAX_BYTES);
+        let own = topic.configs.raw_value(PARTITION_MAX_BYTES);
         // -1 means no limit.
-        own.or_else(|| self.configs.further_text(PARTITION_MAX_BYTES))?.parse().ok()
+        own.or_else(|| self.configs.raw_value(PARTITION_MAX_BYTES))?.parse().ok()
     }
 
     /// The largest segment that the size limit allows. Retention and trims free whole segments, so a

@@ -358,7 +358,7 @@ impl Machine {
     /// If it has `deletion.protection`.
     pub fn check_deletable(&self, id: TopicId) -> Result<(), Rejection> {
         let is_protected =
-            |topic: &&Topic| topic.configs.further_text(DELETION_PROTECTION) == Some("true");
+            |topic: &&Topic| topic.configs.raw_value(DELETION_PROTECTION) == Some("true");
         let Some(Topic { name, .. }) = self.topic(id).filter(is_protected) else { return Ok(()) };
         let message = format!(
             "topic {name} is protected from deletion: first set {DELETION_PROTECTION}=false"

@@ -329,7 +329,7 @@ fn rules(core: &Core, topic: BatchRules) -> Rules {
 /// Makes room for the headers of a dead letter, in a batch that a broker has built for a queue.
 fn allow_dead_letters(rules: &mut Rules) {
     let added = queue::DEAD_LETTER_HEADER_BYTES;
-    rules.may_be_vouched = true;
+    rules.is_from_broker = true;
     rules.batch_bytes_max = (rules.batch_bytes_max + added).min(limits::BATCH_BYTES_MAX);
     rules.record_bytes_max = rules.record_bytes_max.saturating_add(added);
 }

@@ -24,7 +24,7 @@ impl ConfigOverrides {
     /// The value of `queue.protection`, if it is set.
     #[must_use]
     pub fn queue_protection(&self) -> Option<bool> {
-        self.further_text(QUEUE_PROTECTION).map(|value| value == "true")
+        self.raw_value(QUEUE_PROTECTION).map(|value| value == "true")
     }
 
     /// Whether a topic with these configs protects `queue` from everything but its own retention. An

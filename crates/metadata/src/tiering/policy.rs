@@ -64,7 +64,7 @@ impl Machine {
     #[must_use]
     pub fn configured_policy(&self, topic: &Topic) -> TierPolicy {
         let text =
-            |name| topic.configs.further_text(name).or_else(|| self.configs.further_text(name));
+            |name| topic.configs.raw_value(name).or_else(|| self.configs.raw_value(name));
         let is_set = |name| text(name) == Some("true");
         // Both -1 and -2 mean that there is no local limit.
         let number = |name| text(name)?.parse::<u64>().ok();

@@ -105,7 +105,7 @@ fn check_attributes(batch: &BatchView<'_>, rules: &Rules) -> Result<(), BatchErr
         | layout::CONTROL_BIT;
     let attributes = batch.attributes();
     let is_transactional = rules.is_transactional;
-    let known = if rules.may_be_vouched { KNOWN | layout::VOUCHED_BIT } else { KNOWN };
+    let known = if rules.is_from_broker { KNOWN | layout::VOUCHED_BIT } else { KNOWN };
     let reject = |mark| Err(BatchError::Attributes { attributes, mark });
     if batch.is_control() {
         return reject("control");

@@ -30,7 +30,7 @@ impl Rules {
 
     /// A dead letter must fit wherever its record did, whatever the codec of its new topic.
     const fn recompressed_bytes_max(&self) -> usize {
-        if self.may_be_vouched { BATCH_BYTES_MAX } else { self.batch_bytes_max }
+        if self.is_from_broker { BATCH_BYTES_MAX } else { self.batch_bytes_max }
     }
 }
 
@@ -53,7 +53,7 @@ pub(super) fn recompress(
         Some(block) if fits(block) => Ok(Some(with_block(batch, view, codec, block))),
         // Compression can enlarge records beyond the limit. Every consumer reads them without it.
         _ if fits(records) => Ok(Some(with_block(batch, view, Codec::None, records))),
-        _ if rules.may_be_vouched => Ok(None),
+        _ if rules.is_from_broker => Ok(None),
         block => {
             let bytes = HEADER_BYTES + block.unwrap_or(records).len();
             Err(BatchError::TooLargeWithCodec { codec, bytes, bytes_max })

@@ -33,7 +33,7 @@ pub struct Rules {
     /// Whether the batch must be transactional. If not, it must not be.
     pub is_transactional: bool,
     /// Whether the batch comes from a broker, and so may be [vouched](super::vouch) for.
-    pub may_be_vouched: bool,
+    pub is_from_broker: bool,
     /// The largest record in bytes, uncompressed.
     pub record_bytes_max: usize,
     /// The keys that the partition accepts, if the topic has `key.hash`.
@@ -54,7 +54,7 @@ impl Rules {
             timestamp_min: Timestamp(i64::MIN),
             timestamp_max: Timestamp(i64::MAX),
             is_transactional: false,
-            may_be_vouched: false,
+            is_from_broker: false,
             record_bytes_max: usize::MAX,
             placement: None,
             codec: None,
