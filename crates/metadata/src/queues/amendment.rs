@@ -1,7 +1,7 @@
 //! Changes to some settings of a queue or a share group, which leave the others as they are when the
 //! change is applied. So two concurrent changes of different settings both take effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tidelog_state::Rejection;
 use tidelog_state::queue::{Delegator, QueueId, QueueSettings};
@@ -28,35 +28,8 @@ impl Amendment {
     /// Returns `current` with the change, or `None` after a conflict.
     fn apply_to(&self, current: &QueueSettings) -> Option<QueueSettings> {
         let Self { before, after, .. } = self;
-        macro_rules! merged {
-            ($($field:ident),+) => {
-                QueueSettings {
-                    $($field: merge(&before.$field, &after.$field, &current.$field)?.to_owned(),)+
-                    attributes: self.merge_attributes(&current.attributes)?,
-                }
-            };
-        }
-        let merged = merged! {
-            lease_ms, delivery_limit, backoff_min_ms, backoff_max_ms, ordered, priority_max, ttl_ms,
-            discards_expired, dead_letter, dedup_window_ms, length_max, length_bytes_max, overflow,
-            single_active_consumer, auto_delete, expires_ms, read_committed
-        };
+        let merged = current.with_change(before, after)?;
         (merged == *after || merged.is_consistent()).then_some(merged)
-    }
-
-    fn merge_attributes(
-        &self,
-        current: &BTreeMap<String, String>,
-    ) -> Option<BTreeMap<String, String>> {
-        let (before, after) = (&self.before.attributes, &self.after.attributes);
-        let mut merged = current.clone();
-        for name in BTreeSet::from_iter(before.keys().chain(after.keys())) {
-            match merge(before.get(name), after.get(name), current.get(name))? {
-                Some(value) => merged.insert(name.clone(), value.clone()),
-                None => merged.remove(name),
-            };
-        }
-        Some(merged)
     }
 }
 
@@ -89,12 +62,4 @@ impl QueueTables {
         }
         self.configure_share_group(group, &configs)
     }
-}
-
-/// The value of one setting after a change from `before` to `after`, or `None` after a conflict.
-fn merge<T: PartialEq>(before: T, after: T, current: T) -> Option<T> {
-    if before == after {
-        return Some(current);
-    }
-    (current == before || current == after).then_some(after)
 }

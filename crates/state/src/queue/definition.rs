@@ -5,22 +5,17 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tidelog_types::queue::{DELAY_MAX, LEASE_MAX, is_placeholder_name};
+use tidelog_types::queue::is_placeholder_name;
 use tidelog_types::{BrokerId, GroupName, Timestamp, TopicId};
 
-use super::DeathReason;
+use super::QueueSettings;
+
 
 /// The longest name of a queue or an exchange, in bytes, as in AMQP.
 pub const NAME_BYTES_MAX: usize = 255;
 
 /// The namespace of a Kafka share group's queues is this prefix, followed by the group's id.
 pub const SHARE_NAMESPACE_PREFIX: &str = "share:";
-
-/// The longest deduplication window. A replica that rebuilds its index reads that much of the log.
-const DEDUP_WINDOW_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
-
-/// The most bytes of all [`QueueSettings::attributes`] together.
-const ATTRIBUTES_BYTES_MAX: usize = 32 << 10;
 
 /// Identifies a queue. It is the index of the metadata entry that created the queue, so it is never
 /// reused, and a broker can tell a deleted queue from one that it has not heard of yet.
@@ -255,153 +250,4 @@ pub enum Overflow {
     DropHead,
     /// Refuses new records.
     Reject,
-}
-
-/// The rules of a queue. By default, it has no limits and retries at once.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueueSettings {
-    /// The duration of a lease, unless the worker asks for another.
-    pub lease_ms: u64,
-    /// The number of failed deliveries after which a record is dead-lettered.
-    pub delivery_limit: Option<u64>,
-    /// The delay after the first failure. It doubles with each further one.
-    pub backoff_min_ms: u64,
-    /// The longest delay after a failure.
-    pub backoff_max_ms: u64,
-    /// Whether the records of each key are delivered in order. It cannot change.
-    pub ordered: bool,
-    /// The highest priority, which also stands for all higher ones. 0 turns priorities off. It
-    /// cannot change.
-    pub priority_max: u8,
-    /// How long a record may wait for a worker, counted from when it is due.
-    pub ttl_ms: Option<u64>,
-    /// Whether expired records are discarded, even if the queue has a dead-letter target.
-    pub discards_expired: bool,
-    /// Where dead letters go.
-    pub dead_letter: DeadLetterTarget,
-    /// How long the queue recognizes the id of a record that is sent again.
-    pub dedup_window_ms: Option<u64>,
-    /// The most ready records in each partition.
-    pub length_max: Option<u64>,
-    /// The most bytes of values that the ready records of each partition may have. A limit cannot be
-    /// added or removed.
-    pub length_bytes_max: Option<u64>,
-    /// What happens at either limit.
-    pub overflow: Overflow,
-    /// Whether only the longest-connected consumer gets records.
-    pub single_active_consumer: bool,
-    /// Whether the queue is deleted when its last consumer leaves.
-    pub auto_delete: bool,
-    /// How long the queue may be unused before it is deleted.
-    pub expires_ms: Option<u64>,
-    /// Whether the queue skips aborted transactions, and waits for open ones.
-    pub read_committed: bool,
-    /// Values that a protocol front end stores for its own use.
-    pub attributes: BTreeMap<String, String>,
-}
-
-inventory!(QueueSettings {
-    Queues: lease_ms, delivery_limit, backoff_min_ms, backoff_max_ms, ordered, priority_max, ttl_ms,
-        discards_expired, dead_letter, dedup_window_ms, length_max, length_bytes_max, overflow,
-        single_active_consumer, auto_delete, expires_ms, read_committed, attributes;
-});
-
-impl Default for QueueSettings {
-    fn default() -> Self {
-        Self {
-            lease_ms: 30_000,
-            delivery_limit: None,
-            backoff_min_ms: 0,
-            backoff_max_ms: 0,
-            ordered: false,
-            priority_max: 0,
-            ttl_ms: None,
-            discards_expired: false,
-            dead_letter: DeadLetterTarget::Discard,
-            dedup_window_ms: None,
-            length_max: None,
-            length_bytes_max: None,
-            overflow: Overflow::DropHead,
-            single_active_consumer: false,
-            auto_delete: false,
-            expires_ms: None,
-            read_committed: true,
-            attributes: BTreeMap::new(),
-        }
-    }
-}
-
-impl QueueSettings {
-    /// Checks the ranges of the values. The proposer does this, so that a later version can accept
-    /// more values.
-    ///
-    /// # Errors
-    /// A message that names the first invalid setting.
-    pub fn check(&self) -> Result<(), String> {
-        let within = |what: &str, value: Option<u64>, min: u64, max: u64| match value {
-            Some(value) if !(min..=max).contains(&value) => {
-                Err(format!("{what} is {value}, but must be from {min} to {max}"))
-            }
-            _ => Ok(()),
-        };
-        if self.ordered && self.has_lanes() {
-            return Err("an ordered queue cannot have priorities or a byte limit".to_owned());
-        }
-        let delay_max = DELAY_MAX.as_millis() as u64;
-        within("the lease time in ms", Some(self.lease_ms), 0, LEASE_MAX.as_millis() as u64)?;
-        within("the delivery limit", self.delivery_limit, 1, u32::MAX.into())?;
-        within("the maximum backoff in ms", Some(self.backoff_max_ms), 0, delay_max)?;
-        within("the minimum backoff in ms", Some(self.backoff_min_ms), 0, self.backoff_max_ms)?;
-        within("the TTL in ms", self.ttl_ms, 0, i64::MAX as u64)?;
-        within("the deduplication window in ms", self.dedup_window_ms, 1, DEDUP_WINDOW_MS_MAX)?;
-        within("the expiry in ms", self.expires_ms, 1, i64::MAX as u64)?;
-        let (target, key) = match &self.dead_letter {
-            DeadLetterTarget::Discard => (None, None),
-            DeadLetterTarget::Queue(name) => (Some(name), None),
-            DeadLetterTarget::Exchange(name, key) => (Some(name), key.as_ref()),
-        };
-        let length = |text: Option<&String>| text.map(|text| text.len() as u64);
-        within("the length of the dead-letter target", length(target), 0, NAME_BYTES_MAX as u64)?;
-        within("the length of the dead-letter routing key", length(key), 0, NAME_BYTES_MAX as u64)?;
-        let bytes = self.attributes_bytes() as u64;
-        within("the size of the attributes", Some(bytes), 0, ATTRIBUTES_BYTES_MAX as u64)
-    }
-
-    /// Whether the settings that limit each other fit together. Two valid changes can violate this.
-    pub fn is_consistent(&self) -> bool {
-        self.backoff_min_ms <= self.backoff_max_ms
-            && self.attributes_bytes() <= ATTRIBUTES_BYTES_MAX
-    }
-
-    fn attributes_bytes(&self) -> usize {
-        self.attributes.iter().map(|(name, value)| name.len() + value.len()).sum()
-    }
-
-    /// Whether a record that dies for `reason` is dropped instead of dead-lettered.
-    #[must_use]
-    pub fn discards(&self, reason: DeathReason) -> bool {
-        self.dead_letter == DeadLetterTarget::Discard
-            || (reason == DeathReason::Expired && self.discards_expired)
-    }
-
-    /// Whether the queue keeps its backlog in [`Lane`](super::Lane)s. That needs the feature level
-    /// `priorities`.
-    #[must_use]
-    pub const fn has_lanes(&self) -> bool {
-        self.priority_max > 0 || self.length_bytes_max.is_some()
-    }
-
-    /// Whether lanes that were filled under these settings mean the same under `other`.
-    #[must_use]
-    pub const fn has_same_lanes(&self, other: &Self) -> bool {
-        self.priority_max == other.priority_max
-            && self.length_bytes_max.is_some() == other.length_bytes_max.is_some()
-            && (!self.has_lanes() || self.read_committed == other.read_committed)
-    }
-
-    /// The delay before the retry that follows `failures` failed deliveries.
-    pub(super) fn backoff_ms(&self, failures: u32) -> u64 {
-        let factor = 1_u64 << failures.saturating_sub(1).min(31);
-        self.backoff_min_ms.saturating_mul(factor).min(self.backoff_max_ms)
-    }
 }

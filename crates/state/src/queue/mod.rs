@@ -54,18 +54,17 @@ mod lanes;
 mod legacy;
 mod position;
 mod restore;
+mod settings;
 mod settle;
 mod table;
 
 pub use backlog::{Backlog, Counts, RecordInfo};
 pub use boundary::Boundary;
 pub use command::{Command, TableChange};
-pub use definition::{
-    DeadLetterTarget, Delegator, NAME_BYTES_MAX, Overflow, Owner, QualifiedName, Queue, QueueId,
-    QueueSettings, SHARE_NAMESPACE_PREFIX, Start, check_name,
-};
+pub use definition::{DeadLetterTarget, Delegator, NAME_BYTES_MAX, Overflow, Owner, QualifiedName, Queue, QueueId, SHARE_NAMESPACE_PREFIX, Start, check_name};
 pub use history::{History, Replay};
 pub use lanes::{Lane, Lanes};
+pub use settings::{QueueSettings, Spelling};
 pub use settle::{Action, SettleOutcome};
 pub use table::{
     DEAD_LETTERED_MAX, DeathReason, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Entry,

@@ -1,7 +1,7 @@
 //! A queue's settings as names and texts, which files, the command line and the console share.
 
+use tidelog_state::queue::{Spelling, NAME_BYTES_MAX};
 use tidelog_proto::v1::QueueSetting;
-use tidelog_state::queue::NAME_BYTES_MAX;
 use tidelog_text::{format_millis, parse_duration, parse_size};
 
 use crate::{DeadLetterTarget, Overflow, QueueSettings};
@@ -13,42 +13,10 @@ pub(super) const QUEUE: &str = "dead_letter_queue";
 const EXCHANGE: &str = "dead_letter_exchange";
 const ROUTING_KEY: &str = "dead_letter_routing_key";
 
-/// A setting's value, by its spelling.
-enum Field<'a> {
-    Time(&'a mut u64),
-    TimeLimit(&'a mut Option<u64>),
-    CountLimit(&'a mut Option<u64>),
-    SizeLimit(&'a mut Option<u64>),
-    Priority(&'a mut u8),
-    Flag(&'a mut bool),
-    Overflow(&'a mut Overflow),
-}
-
-fn fields(settings: &mut QueueSettings) -> [(&'static str, Field<'_>); 16] {
-    [
-        ("lease", Field::Time(&mut settings.lease_ms)),
-        ("delivery_limit", Field::CountLimit(&mut settings.delivery_limit)),
-        ("backoff_min", Field::Time(&mut settings.backoff_min_ms)),
-        ("backoff_max", Field::Time(&mut settings.backoff_max_ms)),
-        ("ordered", Field::Flag(&mut settings.ordered)),
-        ("priority_max", Field::Priority(&mut settings.priority_max)),
-        ("ttl", Field::TimeLimit(&mut settings.ttl_ms)),
-        ("discard_expired", Field::Flag(&mut settings.discards_expired)),
-        ("dedup_window", Field::TimeLimit(&mut settings.dedup_window_ms)),
-        ("length_max", Field::CountLimit(&mut settings.length_max)),
-        ("length_bytes_max", Field::SizeLimit(&mut settings.length_bytes_max)),
-        ("overflow", Field::Overflow(&mut settings.overflow)),
-        ("single_active_consumer", Field::Flag(&mut settings.single_active_consumer)),
-        ("auto_delete", Field::Flag(&mut settings.auto_delete)),
-        ("expires", Field::TimeLimit(&mut settings.expires_ms)),
-        ("read_committed", Field::Flag(&mut settings.read_committed)),
-    ]
-}
-
 /// Lists all settings, so that [`change`] turns the defaults into them.
 pub(super) fn list(mut settings: QueueSettings) -> Vec<QueueSetting> {
     let setting = |name: &str, value| QueueSetting { name: name.to_owned(), value };
-    let mut all = Vec::from(fields(&mut settings).map(|(name, field)| setting(name, field.text())));
+    let mut all = Vec::from_iter(settings.named().into_iter().map(|(name, value)| setting(name, text(value))));
     match settings.dead_letter {
         DeadLetterTarget::Queue(queue) => all.push(setting(QUEUE, queue)),
         DeadLetterTarget::Exchange(exchange, key) => {
@@ -79,12 +47,11 @@ pub(super) fn change(
         if let Some(attribute) = name.strip_prefix(ATTRIBUTE_PREFIX) {
             settings.attributes.insert(attribute.to_owned(), value.clone());
         } else if ![QUEUE, EXCHANGE, ROUTING_KEY].contains(&name.as_str()) {
-            let (_, field) = fields(&mut settings)
+            let (_, field) = settings.named()
                 .into_iter()
                 .find(|(known, _)| known == name)
                 .ok_or_else(|| unknown(name))?;
-            field
-                .set(value.trim())
+            set(field, value.trim())
                 .map_err(|expected| format!("{name} is \"{value:.60}\", but must be {expected}"))?;
         } else if value.len() > NAME_BYTES_MAX {
             return Err(format!("{name} may have at most {NAME_BYTES_MAX} bytes"));
@@ -120,59 +87,57 @@ fn dead_letter_target(
 }
 
 fn unknown(name: &str) -> String {
-    let known = fields(&mut QueueSettings::default()).map(|(name, _)| name).join(", ");
+    let known = Vec::from_iter(QueueSettings::default().named().into_iter().map(|(name, _)| name)).join(", ");
     format!(
         "unknown setting \"{name:.60}\": a queue has {known}, {QUEUE}, {EXCHANGE} and {ROUTING_KEY}"
     )
 }
 
-impl Field<'_> {
-    fn text(self) -> String {
-        match self {
-            Self::Time(ms) | Self::TimeLimit(Some(ms)) => format_millis(*ms),
-            Self::CountLimit(Some(limit)) | Self::SizeLimit(Some(limit)) => limit.to_string(),
-            Self::TimeLimit(None) | Self::CountLimit(None) | Self::SizeLimit(None) => {
-                NONE.to_owned()
-            }
-            Self::Priority(priority) => priority.to_string(),
-            Self::Flag(flag) => flag.to_string(),
-            Self::Overflow(Overflow::Reject) => "reject".to_owned(),
-            Self::Overflow(_) => "drop-head".to_owned(),
+fn text(value: Spelling<'_>) -> String {
+    match value {
+        Spelling::Time(ms) | Spelling::TimeLimit(Some(ms)) => format_millis(*ms),
+        Spelling::CountLimit(Some(limit)) | Spelling::SizeLimit(Some(limit)) => limit.to_string(),
+        Spelling::TimeLimit(None) | Spelling::CountLimit(None) | Spelling::SizeLimit(None) => {
+            NONE.to_owned()
         }
+        Spelling::Priority(priority) => priority.to_string(),
+        Spelling::Flag(flag) => flag.to_string(),
+        Spelling::Overflow(Overflow::Reject) => "reject".to_owned(),
+        Spelling::Overflow(_) => "drop-head".to_owned(),
     }
+}
 
-    /// The error says what a valid text is.
-    fn set(self, text: &str) -> Result<(), &'static str> {
-        match self {
-            Self::TimeLimit(limit) | Self::CountLimit(limit) | Self::SizeLimit(limit)
-                if text == NONE =>
-            {
-                *limit = None
-            }
-            // A TTL of 0 would expire every record.
-            Self::TimeLimit(_) if text == "0" => return Err("none to remove the limit"),
-            Self::Time(ms) => *ms = millis(text).ok_or("a duration such as 30s")?,
-            Self::TimeLimit(limit) => {
-                *limit = Some(millis(text).ok_or("a duration such as 30s, or none")?)
-            }
-            Self::CountLimit(limit) => {
-                *limit = Some(text.parse().or(Err("a whole number, or none"))?)
-            }
-            Self::SizeLimit(limit) => {
-                *limit = Some(parse_size(text).or(Err("a size such as 1GiB, or none"))?)
-            }
-            Self::Priority(priority) => *priority = text.parse().or(Err("from 0 to 255"))?,
-            Self::Flag(flag) => *flag = text.parse().or(Err("true or false"))?,
-            Self::Overflow(overflow) => {
-                *overflow = match text {
-                    "drop-head" => Overflow::DropHead,
-                    "reject" => Overflow::Reject,
-                    _ => return Err("drop-head or reject"),
-                }
+/// The error says what a valid text is.
+fn set(value: Spelling<'_>, text: &str) -> Result<(), &'static str> {
+    match value {
+        Spelling::TimeLimit(limit) | Spelling::CountLimit(limit) | Spelling::SizeLimit(limit)
+            if text == NONE =>
+        {
+            *limit = None
+        }
+        // A TTL of 0 would expire every record.
+        Spelling::TimeLimit(_) if text == "0" => return Err("none to remove the limit"),
+        Spelling::Time(ms) => *ms = millis(text).ok_or("a duration such as 30s")?,
+        Spelling::TimeLimit(limit) => {
+            *limit = Some(millis(text).ok_or("a duration such as 30s, or none")?)
+        }
+        Spelling::CountLimit(limit) => {
+            *limit = Some(text.parse().or(Err("a whole number, or none"))?)
+        }
+        Spelling::SizeLimit(limit) => {
+            *limit = Some(parse_size(text).or(Err("a size such as 1GiB, or none"))?)
+        }
+        Spelling::Priority(priority) => *priority = text.parse().or(Err("from 0 to 255"))?,
+        Spelling::Flag(flag) => *flag = text.parse().or(Err("true or false"))?,
+        Spelling::Overflow(overflow) => {
+            *overflow = match text {
+                "drop-head" => Overflow::DropHead,
+                "reject" => Overflow::Reject,
+                _ => return Err("drop-head or reject"),
             }
         }
-        Ok(())
     }
+    Ok(())
 }
 
 fn millis(text: &str) -> Option<u64> {
