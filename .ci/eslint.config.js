@@ -5,5 +5,5 @@
 module.exports = [
   require("@eslint/js").configs.recommended,
   { languageOptions: { sourceType: "commonjs", globals: require("globals").node } },
-  { files: ["crates/broker/**"], languageOptions: { sourceType: "script", globals: require("globals").browser } },
+  { files: ["crates/listeners/console/**"], languageOptions: { sourceType: "script", globals: require("globals").browser } },
 ];

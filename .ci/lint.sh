@@ -38,7 +38,7 @@ if command -v npm > /dev/null; then
     NODE_PATH=$TARGET/eslint/node_modules "$TARGET/eslint/node_modules/.bin/eslint" \
         --config .ci/eslint.config.js --max-warnings 0 "${javascript[@]}"
     "$TARGET/eslint/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2022 \
-        crates/broker/src/console/assets/console.js
+        crates/listeners/console/src/assets/console.js
 else
     skip "eslint: npm is not installed"
 fi

@@ -27,7 +27,7 @@ pub enum ConnectionCommand {
 
 /// Selects connections.
 #[derive(Args, Debug)]
-pub(crate) struct Search {
+pub struct Search {
     /// Only connections with this text in their listener, address, principal, client, group or queue
     #[arg(default_value = "", hide_default_value = true)]
     text: String,

@@ -40,7 +40,7 @@ pub enum ContextCommand {
 #[command(after_help = "Pass the brokers with -b: tidelog context add staging -b 10.0.0.1:7071. \
     The context also saves the TLS options, --user, and the paths in --token-file and \
     --password-file. It sends these credentials only to the brokers that it lists.")]
-pub(crate) struct AddArgs {
+pub struct AddArgs {
     /// Name of the context: a-z A-Z 0-9 . _ -
     #[arg(value_parser = name)]
     name: String,
@@ -51,14 +51,14 @@ pub(crate) struct AddArgs {
 
 /// Arguments of `context use` and `context delete`.
 #[derive(Args, Debug)]
-pub(crate) struct NameArgs {
+pub struct NameArgs {
     /// Name of the context
     name: String,
 }
 
 /// Arguments of `context show`.
 #[derive(Args, Debug)]
-pub(crate) struct ShowArgs {
+pub struct ShowArgs {
     /// Name of the context
     name: Option<String>,
 }

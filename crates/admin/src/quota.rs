@@ -42,7 +42,7 @@ struct Owner {
     after_help = "Examples:\n  tidelog quota set alice --producer-byte-rate 10MiB\n  \
         tidelog quota set --default --max-connections 100"
 )]
-pub(crate) struct SetArgs {
+pub struct SetArgs {
     #[command(flatten)]
     owner: Owner,
     /// Bytes produced per second, such as 10MiB
@@ -61,7 +61,7 @@ pub(crate) struct SetArgs {
 
 /// Arguments of `quota unset`.
 #[derive(Args, Debug)]
-pub(crate) struct UnsetArgs {
+pub struct UnsetArgs {
     #[command(flatten)]
     owner: Owner,
     /// Remove the limit on bytes produced

@@ -26,6 +26,7 @@ pub enum SchemaCommand {
     Register(Submitted),
     /// Check that a schema is valid, and compatible with a subject
     Check {
+        /// The schema
         #[command(flatten)]
         submitted: Submitted,
         /// Fail if the subject does not exist yet
@@ -88,7 +89,7 @@ pub enum SchemaCommand {
 
 /// A schema for a subject.
 #[derive(Args, Debug)]
-pub(crate) struct Submitted {
+pub struct Submitted {
     /// Name of the subject, such as orders-value for the values of topic orders
     subject: String,
     /// File with the schema, or - for stdin
@@ -265,11 +266,10 @@ fn print_diff(globals: &Globals, old: &Registered, new: &Registered) -> Result<(
             .map(|schema| schema.pretty())
             .map_err(|err| Failure::because("cannot parse the schema", &err))
     };
-    let lines = diff(&pretty(old)?, &pretty(new)?).into_iter().filter_map(|line| match line {
-        DiffLine::Same(text) => Some(format!("  {text}")),
-        DiffLine::Removed(text) => Some(format!("- {text}")),
-        DiffLine::Added(text) => Some(format!("+ {text}")),
-        _ => None,
+    let lines = diff(&pretty(old)?, &pretty(new)?).into_iter().map(|line| match line {
+        DiffLine::Same(text) => format!("  {text}"),
+        DiffLine::Removed(text) => format!("- {text}"),
+        DiffLine::Added(text) => format!("+ {text}"),
     });
     Ok(match globals.output().is_json() {
         true => {

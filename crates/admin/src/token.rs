@@ -41,7 +41,7 @@ pub enum TokenCommand {
 #[derive(Args, Debug)]
 #[command(after_help = "Brokers store only a hash of the token, so it is shown only once.\n\n\
     Example:\n  (umask 077; tidelog token create billing --expires 90d > billing.token)")]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// User that the token authenticates as
     #[arg(value_name = "USER", value_parser = stored_name)]
     owner: String,

@@ -30,7 +30,7 @@ pub enum TransactionCommand {
 
 /// Arguments of `transaction list`.
 #[derive(Args, Debug)]
-pub(crate) struct ListArgs {
+pub struct ListArgs {
     /// Also list the transactional ids that have no unfinished transaction
     #[arg(long, conflicts_with = "partition")]
     all: bool,
@@ -46,7 +46,7 @@ pub(crate) struct ListArgs {
     coordinator knows. `transaction list --partition` shows it without a transactional id. Abort it \
     with --partition and --producer-id."
 )]
-pub(crate) struct AbortArgs {
+pub struct AbortArgs {
     /// The transactional id
     #[arg(required_unless_present = "partition", conflicts_with_all = ["partition", "producer_id"])]
     id: Option<String>,

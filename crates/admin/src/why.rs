@@ -72,7 +72,7 @@ fn page(trace: &Trace, zone: Zone) -> Page {
     let searched = format!(
         "searched {} in {}, from {} to {}",
         plural(trace.records_searched, "record"),
-        plural(trace.topics_searched.into(), "topic"),
+        plural(trace.topics_searched, "topic"),
         zone.show(*trace.span.start()),
         zone.show(*trace.span.end())
     );

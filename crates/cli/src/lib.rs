@@ -38,7 +38,7 @@ use tidelog_admin::{
 use tidelog_broker::config::{UnknownVariable, unknown_variables};
 use tidelog_lab::bench;
 pub use tidelog_lab::{audit, demo, local};
-use tidelog_terminal::secret::hide_tokens;
+use tidelog_terminal::redaction::hide_tokens;
 pub use tidelog_terminal::{Failure, Zone, chain};
 use tidelog_terminal::{block_on, report, warn};
 use tidelog_text::escape_controls;

@@ -44,11 +44,14 @@ use crate::{
 /// The state of each part is [`Opaque`], which keeps the build short.
 #[derive(Debug)]
 pub struct Core {
+    /// The effective configuration.
     pub config: Config,
+    /// The network, the disk, the clock and the randomness.
     pub env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) features: Box<dyn Features>,
     pub(crate) security: Opaque<Security>,
+    /// The certificates of the listeners.
     pub tls: Opaque<Tls>,
     pub(crate) handshake: Opaque<Arc<Handshake>>,
     /// The Raft service for other brokers. It serves only the handshake until this broker's Raft
@@ -57,7 +60,9 @@ pub struct Core {
     /// The Raft node. It starts before the broker reaches [`Phase::Running`], so it must be stopped
     /// even if startup never completes.
     pub(crate) node: OnceLock<Node>,
+    /// The counts of produced and fetched records.
     pub counters: Counters,
+    /// Reports the limits that the broker reaches.
     pub limits: Arc<LimitLog>,
     kafka_counters: KafkaCounters,
     amqp_counters: RequestCounters,
@@ -82,6 +87,7 @@ pub struct Core {
     pub(crate) queue_readers: Opaque<Readers>,
     pub(crate) clients: Opaque<Arc<Clients>>,
     client_memory: Arc<ClientMemory>,
+    /// The open calls, streams and consumers, each with its limit.
     pub counts: Counts,
     /// The memory budget for produced batches that are waiting for an ack.
     pub in_flight: Pool,

@@ -13,10 +13,12 @@ use crate::Reservation;
 pub struct Counter(AtomicU64);
 
 impl Counter {
+    /// Increases the count.
     pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
+    /// The current count.
     pub fn value(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

@@ -1,6 +1,7 @@
-//! Everything that a Tidelog broker decides, independent of the protocol that a client speaks.
+//! The partitioned log: topics, producing and fetching, consumer groups, transactions and the cluster
+//! that replicates them, independent of the protocol that a client speaks.
 //!
-//! Programs that embed a broker use `tidelog-broker`. This crate is for its protocol front ends.
+//! Programs that embed a broker use `tidelog-broker`. This crate is for its features and listeners.
 //!
 //! # Actors
 //!
@@ -20,12 +21,13 @@
 //! # Layers
 //!
 //! A module imports only the modules below it, apart from [`Core`], which holds the state of all.
-//! `ARCHITECTURE.md` lists the layers, and a test checks the order.
+//! Queues, mirrors and the other features are crates above this one, which [`features`] connects.
 //!
 //! 1. The **assembly** starts the broker (`bootstrap`), and lists what clients and other brokers can
-//!    call (`calls`, `peer`).
-//! 2. Each **feature** has one folder for its calls and its tasks: `produce`, `fetch`, `groups`,
-//!    `transactions`, [`queues`], `keys`, [`schemas`], `topics` and others.
+//!    call ([`mod@calls`], [`peer`]).
+//! 2. Each **subject** has one folder for its calls and its tasks: `produce`, `fetch`, `groups`,
+//!    `transactions`, `topics`, `operations` and [`kafka_admin`]. `replicas` and `controller` run in the
+//!    background.
 //! 3. The **caller** is a `session`, which `security` authenticates, authorizes and audits.
 //! 4. The **partition layer** is the features' only way to records. `cluster` finds a leader and
 //!    retries, `partition` reads and appends, `index` finds keys and ids, and `gate` serializes the

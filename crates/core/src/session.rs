@@ -365,6 +365,7 @@ impl Session {
         LeaderCall::new(cluster, group, policy, deadline).forwarding(self.may_forward())
     }
 
+    /// Whether the caller is a broker, and so trusted.
     pub fn is_broker(&self) -> bool {
         matches!(self.origin, Origin::Peer | Origin::Local)
     }

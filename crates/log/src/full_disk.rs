@@ -7,7 +7,6 @@
 //! A failed fsync of a file that stays in use is never retried, even on ENOSPC, because the file's
 //! contents are then unknown.
 
-use std::fmt;
 use std::io;
 use std::sync::{Mutex, MutexGuard, Weak};
 
@@ -125,14 +124,9 @@ mod tests {
     }
 
     /// A flusher that counts submitted jobs and never runs them.
-    #[derive(Default)]
+    #[derive(Default, derive_more::Debug)]
+    #[debug("Busy")]
     struct Busy(Mutex<usize>);
-
-    impl fmt::Debug for Busy {
-        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("Busy")
-        }
-    }
 
     impl Flusher for Busy {
         fn submit(&self, _job: Arc<dyn FlushJob>) {

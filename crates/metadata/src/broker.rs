@@ -1,6 +1,5 @@
 //! Brokers as the metadata records them.
 
-use tidelog_state::ClusterId;
 use tidelog_types::{BrokerId, FeatureLevels, Incarnation, NodeId};
 
 use crate::Software;

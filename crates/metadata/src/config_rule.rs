@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::{ConfigType, ConfigValue, RACK_BYTES_MAX};
+use crate::{ConfigValue, RACK_BYTES_MAX};
 
 /// The longest value in bytes. Older versions of the Kafka protocol cannot encode a longer string.
 const VALUE_BYTES_MAX: usize = i16::MAX as usize;
@@ -167,4 +167,21 @@ fn is_number(text: &str) -> bool {
 
 fn is_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// The type of a config's value, as Kafka reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigType {
+    /// `true` or `false`.
+    Boolean,
+    /// A word or a version.
+    String,
+    /// A 32-bit integer.
+    Int,
+    /// A 64-bit integer.
+    Long,
+    /// A ratio.
+    Double,
+    /// A comma-separated list.
+    List,
 }

@@ -16,7 +16,8 @@ use tidelog_types::FeatureLevel;
 
 use self::IfOmitted::{Keep, Reset};
 use crate::ConfigKey;
-use crate::config_rule::Rule;
+use crate::config_overrides::UPLOAD_INTERVAL_MS;
+use crate::config_rule::{ConfigType, Rule};
 use crate::event_config::{
     DEDUP_WINDOW_MS, DEDUP_WINDOW_MS_DEFAULT, KEY_HASH, KEY_INDEX, KEY_PARTITION_DELIMITER,
     KEY_SCHEMA_VALIDATION, KEY_VERSIONS, RECORD_FORMAT, VALUE_SCHEMA_VALIDATION,
@@ -29,23 +30,6 @@ use crate::tiering::policy;
 pub(crate) const DELETION_PROTECTION: &str = "deletion.protection";
 pub(crate) const TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
 pub(crate) const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
-
-/// The type of a config's value, as Kafka reports it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigType {
-    /// `true` or `false`.
-    Boolean,
-    /// A word or a version.
-    String,
-    /// A 32-bit integer.
-    Int,
-    /// A 64-bit integer.
-    Long,
-    /// A ratio.
-    Double,
-    /// A comma-separated list.
-    List,
-}
 
 /// What Kafka's `AlterConfigs`, which replaces all configs, does with one that it omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,7 +188,7 @@ static SPECS: &[ConfigSpec] = &[
         since: Some(FeatureLevel::TIERING),
         ..enforced(
             Keep,
-            policy::UPLOAD_INTERVAL_MS,
+            UPLOAD_INTERVAL_MS,
             Rule::number(policy::UPLOAD_INTERVAL_MS_DEFAULT, 100..=86_400_000, "ms"),
         )
     },

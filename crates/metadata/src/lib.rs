@@ -44,7 +44,12 @@
 //! [`Command::FinalizeUpgrade`] raises the level, which requires every broker to support it. Until
 //! then, the brokers can be downgraded again.
 //!
-//! The invariants are listed on [`Machine`] and [`Partition`].
+//! # Invariants
+//!
+//! The rules of `tidelog-state` apply: the machine is deterministic, and its formats keep opening. The
+//! invariants of the state are listed on [`Machine`] and [`Partition`].
+
+pub use config_rule::ConfigType;
 
 // The macros that declare stored types call each other, so all of them must be in scope.
 #[macro_use]
@@ -105,7 +110,7 @@ pub use command::{
 pub use config::{ConfigEntry, ConfigSource, ScopedConfig, TimestampPolicy, TopicConfig};
 pub use config_key::{CONFIG_KEYS, ConfigKey, ConfigValue, InvalidConfig};
 pub use config_overrides::ConfigOverrides;
-pub use config_spec::{ConfigSpec, ConfigType, IfOmitted};
+pub use config_spec::{ConfigSpec, IfOmitted};
 pub use event_config::{ContentRules, KeyConfig, SchemaValidation};
 pub use features::check_levels;
 pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};

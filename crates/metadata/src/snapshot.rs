@@ -1,6 +1,5 @@
 //! The snapshot format of the metadata.
 
-use tidelog_state::ClusterId;
 use tidelog_state::codec::{self, ByKey, DecodeError, Keyed, Reader, Stored, TAGGED, Writer};
 use tidelog_types::{BrokerId, FeatureLevel, TopicId};
 

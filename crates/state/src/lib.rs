@@ -1,4 +1,5 @@
-//! Tidelog's replicated state machines: partitions, cluster metadata and consumer groups.
+//! Tidelog's replicated state machines: partitions and consumer groups, and the [`codec`] that the
+//! cluster's metadata shares with them.
 //!
 //! Raft gives every replica of a Raft group the same log. If each replica applies that log to the
 //! same deterministic state machine, they all reach the same state (section 2 of the Raft paper).
@@ -7,10 +8,10 @@
 //!
 //! # The three state machines
 //!
-//! | Module | Raft groups | State | Kafka's equivalent |
+//! | Where | Raft groups | State | Kafka's equivalent |
 //! |---|---|---|---|
 //! | [`partition`] | one per partition | offsets, leader epochs, idempotent producers | producer state and leader epoch cache |
-//! | [`metadata`] | one per cluster | brokers, topics, configs, feature level | the KRaft controller |
+//! | `tidelog-metadata` | one per cluster | brokers, topics, configs, feature level | the KRaft controller |
 //! | [`group`] | one per coordinator | consumer groups and committed offsets | the group coordinator |
 //!
 //! The state machine of a coordinator also holds its [`transaction`]s, and that of a partition
@@ -45,7 +46,7 @@
 //!
 //! Brokers replay old logs, and two versions apply the same log during a rolling upgrade. Changing
 //! the effect of an existing command would therefore make replicas diverge. Put new commands and
-//! new behaviour behind a feature level (see [`metadata`]), and make each new field a tagged field
+//! new behaviour behind a feature level (see `tidelog-metadata`), and make each new field a tagged field
 //! (see `codec`). `CONTRIBUTING.md` has the steps. The files in `tests/integration/state/golden/bytes`
 //! pin the encodings. The text of a rejection is not part of the state and can change freely.
 

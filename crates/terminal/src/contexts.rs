@@ -33,16 +33,16 @@ use crate::{CredentialOptions, Failure, TlsOptions};
 #[serde(deny_unknown_fields)]
 pub struct Context {
     /// The bootstrap brokers.
-    pub(crate) bootstrap: Vec<String>,
+    pub bootstrap: Vec<String>,
     /// The expected cluster ID. If set, commands reject any other cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) cluster: Option<String>,
+    pub cluster: Option<String>,
     /// The TLS options. Even an empty table turns TLS on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) tls: Option<TlsOptions>,
+    pub tls: Option<TlsOptions>,
     /// Where to find the credentials for these brokers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) credentials: Option<CredentialOptions>,
+    pub credentials: Option<CredentialOptions>,
 }
 
 /// All contexts of a user.
@@ -53,10 +53,10 @@ pub struct Context {
 pub struct Contexts {
     /// The context that commands use by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) current: Option<String>,
+    pub current: Option<String>,
     /// The contexts by name.
     #[serde(default, rename = "context")]
-    pub(crate) by_name: BTreeMap<String, Context>,
+    pub by_name: BTreeMap<String, Context>,
 }
 
 /// Returns the file's path, or `None` if no environment variable determines it.
@@ -71,16 +71,9 @@ pub fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     Some(directory.join("tidelog").join("config.toml"))
 }
 
-/// Makes a path independent of the working directory. Fails if the file cannot be read.
-pub(crate) fn saved_path(path: &Path) -> Result<PathBuf, Failure> {
-    // Don't resolve symbolic links: a renewal may point them at new files.
-    let found = std::fs::File::open(path).and_then(|_| std::path::absolute(path));
-    found.map_err(|err| Failure::usage(format!("cannot read {}: {err}", path.display())))
-}
-
 impl Contexts {
     /// Reads the contexts. A missing file counts as empty.
-    pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
+    pub fn read(path: &Path) -> Result<Self, Failure> {
         match read_text(path) {
             Ok(text) => Self::parse(&text)
                 .map_err(|problem| Failure::usage(format!("{}: {problem}", path.display()))),
@@ -106,7 +99,7 @@ impl Contexts {
     }
 
     /// Replaces the file atomically.
-    pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
+    pub fn write(&self, path: &Path) -> Result<(), Failure> {
         self.try_write(path)
             .map_err(|error| Failure::because(format!("cannot write {}", path.display()), &error))
     }
@@ -123,7 +116,7 @@ impl Contexts {
     }
 
     /// Looks up a context by name.
-    pub(crate) fn find(&self, name: &str) -> Result<&Context, Failure> {
+    pub fn find(&self, name: &str) -> Result<&Context, Failure> {
         self.by_name.get(name).ok_or_else(|| {
             let names: Vec<&str> = self.by_name.keys().map(String::as_str).collect();
             let failure = Failure::usage(format!("context {name} does not exist"));

@@ -12,7 +12,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use tidelog_text::expand_home;
 
-use crate::contexts::saved_path;
+use crate::saved_path::saved_path;
 use crate::{Failure, Login, shell_word};
 
 pub(crate) const TOKEN: &str = "TIDELOG_TOKEN";
@@ -26,18 +26,18 @@ pub const VARIABLES: [&str; 5] = [TOKEN, TOKEN_FILE, USER, PASSWORD, PASSWORD_FI
 
 /// The flags for credentials, which apply to every command.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct CredentialFlags {
+pub struct CredentialFlags {
     /// File that holds an API token or an OIDC access token. Falls back to the token in
     /// TIDELOG_TOKEN, then TIDELOG_TOKEN_FILE, then the context
     #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
     token_file: Option<PathBuf>,
     /// User to log in as, with a password. Falls back to TIDELOG_USER, then the context
     #[arg(long = "user", global = true, value_name = "NAME", help_heading = "Global options")]
-    pub(crate) login_user: Option<String>,
+    pub login_user: Option<String>,
     /// File that holds the user's password, or - for stdin. Falls back to the password in
     /// TIDELOG_PASSWORD, then TIDELOG_PASSWORD_FILE, then the context, then a prompt
     #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
-    pub(crate) password_file: Option<PathBuf>,
+    pub password_file: Option<PathBuf>,
     /// The secret, once it was read. A command may connect many times, but can read a pipe or
     /// prompt only once.
     #[arg(skip)]
@@ -46,7 +46,7 @@ pub(crate) struct CredentialFlags {
 
 impl CredentialFlags {
     /// Returns the options on the command line, or `None` if there are none.
-    pub(crate) fn options(&self) -> Option<CredentialOptions> {
+    pub fn options(&self) -> Option<CredentialOptions> {
         let options = CredentialOptions {
             token_file: self.token_file.as_deref().map(expand_home),
             user: self.login_user.clone(),
@@ -70,12 +70,12 @@ pub struct CredentialOptions {
     pub(crate) password_file: Option<PathBuf>,
     /// The environment variable that holds the secret, if no file does.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    pub(crate) variable: Option<&'static str>,
+    pub variable: Option<&'static str>,
 }
 
 impl CredentialOptions {
     /// Takes the credentials from the flags, or else the environment, or else `context`.
-    pub(crate) fn resolve(
+    pub fn resolve(
         flags: &CredentialFlags,
         variable: impl Fn(&str) -> Option<OsString>,
         context: Option<Self>,
@@ -137,7 +137,7 @@ impl CredentialOptions {
 
     /// Returns what a context saves: absolute paths, and no reference to the environment. Fails if
     /// a file cannot be read.
-    pub(crate) fn for_context(mut self) -> Result<Option<Self>, Failure> {
+    pub fn for_context(mut self) -> Result<Option<Self>, Failure> {
         for path in [&mut self.token_file, &mut self.password_file].into_iter().flatten() {
             if !path.is_file() {
                 return Err(Failure::usage("a context needs the path of an existing file")
@@ -166,23 +166,16 @@ impl fmt::Display for CredentialOptions {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
 
     use super::*;
     use crate::Globals;
 
-    #[derive(Parser)]
-    struct Cli {
-        #[command(flatten)]
-        globals: Globals,
-    }
-
     /// Resolves `flags` and the variables in `set`, with a context for the user ada.
     fn resolve(flags: &str, set: &[(&str, &str)]) -> String {
-        let cli = Cli::parse_from(["tidelog"].into_iter().chain(flags.split_whitespace()));
+        let globals = Globals::for_tests(flags);
         let variable = |name: &str| set.iter().find(|it| it.0 == name).map(|it| it.1.into());
         let context = toml::from_str("user = 'ada'\npassword_file = 'ada.pw'").unwrap();
-        match CredentialOptions::resolve(&cli.globals.credentials, variable, Some(context)) {
+        match CredentialOptions::resolve(&globals.credentials, variable, Some(context)) {
             Ok(options) => options.unwrap().to_string(),
             Err(failure) => failure.to_string(),
         }

@@ -7,7 +7,7 @@ use std::{fmt, io};
 use tidelog_text::escape_controls;
 use tidelog_types::ErrorCode;
 
-use crate::secret::hide_tokens;
+use crate::redaction::hide_tokens;
 
 /// The exit code for missing or wrong credentials. Like [`DENIED`], it is not a variant of [`Exit`],
 /// because other programs match on all of those.
@@ -93,31 +93,31 @@ impl Failure {
 
     /// Sets the advice shown to the user, but only if this failure has the broker error code
     /// `code`.
-    pub(crate) fn next_step_for(self, code: ErrorCode, next_step: &str) -> Self {
+    pub fn next_step_for(self, code: ErrorCode, next_step: &str) -> Self {
         if self.is(code) { self.next_step(next_step) } else { self }
     }
 
     /// Sets the error code that a broker returned.
     #[must_use]
-    pub(crate) fn code(mut self, code: Option<ErrorCode>) -> Self {
+    pub fn code(mut self, code: Option<ErrorCode>) -> Self {
         self.code = code;
         self
     }
 
     /// Rewrites the message, typically to add context.
     #[must_use]
-    pub(crate) fn at(mut self, rewrite: impl FnOnce(&str) -> String) -> Self {
+    pub fn at(mut self, rewrite: impl FnOnce(&str) -> String) -> Self {
         self.message = rewrite(&self.message);
         self
     }
 
     /// Returns whether the error is an unknown topic or partition.
-    pub(crate) fn is_unknown_topic(&self) -> bool {
+    pub fn is_unknown_topic(&self) -> bool {
         self.is(ErrorCode::UnknownTopicOrPartition)
     }
 
     /// Returns whether the caller lacks a permission.
-    pub(crate) fn is_denied(&self) -> bool {
+    pub fn is_denied(&self) -> bool {
         self.is(ErrorCode::TopicAuthorizationFailed)
             || self.is(ErrorCode::GroupAuthorizationFailed)
             || self.is(ErrorCode::ClusterAuthorizationFailed)
@@ -125,7 +125,7 @@ impl Failure {
     }
 
     /// Returns whether a broker returned `code`.
-    pub(crate) fn is(&self, code: ErrorCode) -> bool {
+    pub fn is(&self, code: ErrorCode) -> bool {
         self.code == Some(code)
     }
 

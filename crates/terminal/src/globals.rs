@@ -50,10 +50,12 @@ pub struct Globals {
     /// Print and parse times in the local time zone instead of UTC
     #[arg(long, global = true, help_heading = "Global options")]
     pub local: bool,
+    /// The flags for TLS.
     #[command(flatten)]
-    pub(crate) tls: TlsFlags,
+    pub tls: TlsFlags,
+    /// The flags for credentials.
     #[command(flatten)]
-    pub(crate) credentials: CredentialFlags,
+    pub credentials: CredentialFlags,
 }
 
 /// The default for `--timeout`.
@@ -95,5 +97,15 @@ impl Globals {
     #[must_use]
     pub const fn color(&self) -> Color {
         if self.no_color { Color::Never } else { Color::Auto }
+    }
+}
+
+#[cfg(test)]
+impl Globals {
+    /// Parses `flags`, which are separated by spaces.
+    pub(crate) fn for_tests(flags: &str) -> Self {
+        let command = Self::augment_args(clap::Command::new("tidelog").no_binary_name(true));
+        let matches = command.get_matches_from(flags.split_whitespace());
+        clap::FromArgMatches::from_arg_matches(&matches).unwrap()
     }
 }

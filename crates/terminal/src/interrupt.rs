@@ -20,13 +20,13 @@ pub struct Interrupt {
 
 impl Interrupt {
     /// Starts listening for signals. Must be called within a Tokio runtime.
-    pub(crate) fn listen() -> Result<Self, Failure> {
+    pub fn listen() -> Result<Self, Failure> {
         Self::listen_and(|_| {})
     }
 
     /// Like [`Self::listen`], but also triggers when the reader of stdout exits, as with `| head`.
     /// An idle command would otherwise only notice at its next write, possibly hours later.
-    pub(crate) fn listen_with_stdout() -> Result<Self, Failure> {
+    pub fn listen_with_stdout() -> Result<Self, Failure> {
         Self::listen_and(|request| {
             let request = request.clone();
             // Watch for stdout to close on a dedicated thread. Async I/O would have to make stdout
@@ -53,14 +53,14 @@ impl Interrupt {
     }
 
     /// Waits for the first signal. Cancel safe.
-    pub(crate) async fn requested(&mut self) {
+    pub async fn requested(&mut self) {
         // Ignore a closed channel. The task that listens for signals never finishes, so the channel
         // closes only when the runtime shuts down.
         let _ = self.requested.wait_for(|requested| *requested).await;
     }
 
     /// Runs `work`, or drops it and returns `None` as soon as a stop is requested.
-    pub(crate) async fn race<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn race<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             () = self.requested() => None,
@@ -69,7 +69,7 @@ impl Interrupt {
     }
 
     /// Returns whether a stop has been requested.
-    pub(crate) fn is_requested(&self) -> bool {
+    pub fn is_requested(&self) -> bool {
         *self.requested.borrow()
     }
 }

@@ -15,18 +15,23 @@ use crate::{CredentialOptions, Failure, Globals, secret};
 pub enum Login {
     /// `file` is set if the client can read the token from it again, after it was renewed.
     Token {
+        /// The token.
         token: String,
+        /// The file that it came from.
         file: Option<PathBuf>,
     },
+    /// A user with a password.
     Password {
+        /// The user's name.
         user: String,
+        /// The password.
         password: String,
     },
 }
 
 impl Login {
     /// Reads the secret that `options` refer to. Later calls return the same secret.
-    pub(crate) fn read(
+    pub fn read(
         globals: &Globals,
         options: Option<&CredentialOptions>,
     ) -> Result<Option<Self>, Failure> {
@@ -53,7 +58,7 @@ impl Login {
     }
 
     /// Returns the value of HTTP's `Authorization` header.
-    pub(crate) fn authorization(&self) -> String {
+    pub fn authorization(&self) -> String {
         match self {
             Self::Token { token, .. } => format!("Bearer {token}"),
             Self::Password { user, password } => {
@@ -63,7 +68,7 @@ impl Login {
     }
 
     /// Returns the environment variables that pass the secret to another `tidelog` process.
-    pub(crate) fn variables(&self) -> Vec<(&'static str, &str)> {
+    pub fn variables(&self) -> Vec<(&'static str, &str)> {
         match self {
             Self::Token { token, .. } => vec![(TOKEN, token)],
             Self::Password { user, password } => vec![(USER, user), (PASSWORD, password)],

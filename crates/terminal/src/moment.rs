@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use tidelog_broker::config;
 use tidelog_text::positions::Moment;
 use tidelog_types::Timestamp;
 
@@ -39,7 +38,7 @@ impl Zone {
     }
 
     /// Resolves a moment against the current time. An out-of-range year is a usage error.
-    pub(crate) fn resolve(self, moment: &Moment) -> Result<Timestamp, Failure> {
+    pub fn resolve(self, moment: &Moment) -> Result<Timestamp, Failure> {
         moment.resolve(now(), &self.time_zone()).map_err(Failure::usage)
     }
 
@@ -62,7 +61,7 @@ pub fn now() -> Timestamp {
 /// # Errors
 /// A message for the user, if `text` is not a duration.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    config::parse_duration(text).map_err(|error| error.to_string())
+    tidelog_text::parse_duration(text).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

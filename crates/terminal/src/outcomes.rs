@@ -13,23 +13,23 @@ pub struct Outcomes {
 
 impl Outcomes {
     /// Records a successful item.
-    pub(crate) fn succeed(&mut self) {
+    pub fn succeed(&mut self) {
         self.succeeded += 1;
     }
 
     /// Records a failed item.
-    pub(crate) fn fail(&mut self, failure: Failure) {
+    pub fn fail(&mut self, failure: Failure) {
         self.failed.push(failure);
     }
 
     /// Records an item's result, and returns its value if it succeeded.
-    pub(crate) fn record<T>(&mut self, result: Result<T, impl Into<Failure>>) -> Option<T> {
+    pub fn record<T>(&mut self, result: Result<T, impl Into<Failure>>) -> Option<T> {
         self.succeeded += usize::from(result.is_ok());
         result.map_err(|error| self.fail(error.into())).ok()
     }
 
     /// Returns success, or all failures. Their exit code is 3 if at least one item succeeded.
-    pub(crate) fn finish(self) -> Result<ExitCode, Failure> {
+    pub fn finish(self) -> Result<ExitCode, Failure> {
         let Some(mut failure) = self.failed.into_iter().reduce(Failure::and) else {
             return Ok(ExitCode::SUCCESS);
         };

@@ -32,7 +32,7 @@ pub struct ThroughputBar {
 impl ThroughputBar {
     /// Creates a progress bar for `total` records with the label `what`, or returns `None` if
     /// stderr is not a terminal.
-    pub(crate) fn new(what: &'static str, total: u64) -> Option<Self> {
+    pub fn new(what: &'static str, total: u64) -> Option<Self> {
         let bar = bar(what, total);
         if bar.is_hidden() {
             return None;
@@ -45,7 +45,7 @@ impl ThroughputBar {
 
     /// Sets the total numbers of records and bytes processed so far, and shows the throughput since
     /// the previous call.
-    pub(crate) fn reach(&mut self, records: u64, bytes: u64) {
+    pub fn reach(&mut self, records: u64, bytes: u64) {
         let (before, records_then, bytes_then) = self.seen;
         let seconds = before.elapsed().as_secs_f64();
         if seconds > 0.0 {
@@ -74,13 +74,13 @@ pub struct Step {
 
 impl Step {
     /// Starts a step of `total` items. Nothing is shown before the first [`Step::reach`].
-    pub(crate) fn new(what: &'static str, total: u64) -> Self {
+    pub fn new(what: &'static str, total: u64) -> Self {
         let plain = !stderr().is_terminal();
         Self { bar: bar(what, total), plain, what, total, reported: 0, began: Instant::now() }
     }
 
     /// Reports that `done` items are complete.
-    pub(crate) fn reach(&mut self, done: u64) {
+    pub fn reach(&mut self, done: u64) {
         self.bar.set_position(done);
         let quarter = done * 4 / self.total.max(1);
         // Print nothing at 100%, because `end` prints the final line.
@@ -91,12 +91,12 @@ impl Step {
     }
 
     /// Prints a status line above the progress bar.
-    pub(crate) fn say(&self, line: &str) {
+    pub fn say(&self, line: &str) {
         if self.plain { eprintln!("{line}") } else { self.bar.suspend(|| eprintln!("{line}")) }
     }
 
     /// Ends the step with a line that says how long it took.
-    pub(crate) fn end(self, done: u64) {
+    pub fn end(self, done: u64) {
         self.bar.finish_and_clear();
         let seconds = self.began.elapsed().as_secs_f64();
         eprintln!("{}: {} in {seconds:.1} s", self.what, thousands(done));

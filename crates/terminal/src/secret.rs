@@ -10,8 +10,6 @@ use crate::{Exit, Failure};
 
 /// The start of every JWT: `{"` in base64.
 const JWT_START: &str = "eyJ";
-/// The length of the part of an API token that is not secret: `tl_`, the id and `_`.
-const PUBLIC_BYTES: usize = 20;
 
 /// Reads a file, or stdin if `path` is `-`. Also returns the name of the source, for errors.
 pub(crate) fn read_file(path: &Path, flag: &str) -> Result<(String, String), Failure> {
@@ -89,18 +87,6 @@ pub fn prompt(question: &str) -> Result<String, Failure> {
     password(&answer, "the answer")
 }
 
-/// Replaces the secret of each API token in `text`, for a user who passed a token as an argument.
-pub fn hide_tokens(text: &str) -> String {
-    let hide = |piece: &str| {
-        let word = piece.trim_end_matches(|c: char| !c.is_ascii_alphanumeric());
-        match ApiToken::parse(word) {
-            Some(_) => format!("{}***{}", &word[..PUBLIC_BYTES], &piece[word.len()..]),
-            None => piece.to_owned(),
-        }
-    };
-    text.split_inclusive(|c: char| !c.is_ascii_alphanumeric() && c != '_').map(hide).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,12 +122,5 @@ mod tests {
             let error = result.unwrap_err().to_string();
             assert!(error.contains(cause) && !error.contains("hunter22"), "{error}");
         }
-    }
-
-    #[test]
-    fn only_the_id_of_a_token_is_shown() {
-        let text = format!("user \"{0}\", é{0}", api_token());
-        let shown = "tl_00000000000000ab_***";
-        assert_eq!(hide_tokens(&text), format!("user \"{shown}\", é{shown}"));
     }
 }

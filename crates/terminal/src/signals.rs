@@ -16,7 +16,7 @@ pub struct Signals {
 
 impl Signals {
     /// Must be called within a Tokio runtime.
-    pub(crate) fn listen() -> io::Result<Self> {
+    pub fn listen() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
@@ -26,7 +26,7 @@ impl Signals {
 
     /// Waits for a signal. A terminal that closes can send SIGHUP twice, so only the first counts.
     /// Cancel safe.
-    pub(crate) async fn next(&mut self) {
+    pub async fn next(&mut self) {
         let hangup = async {
             let Some(signal) = &mut self.hangup else { return pending().await };
             signal.recv().await;

@@ -6,7 +6,7 @@ use anstyle::{AnsiColor, Style};
 use tidelog_text::escape_controls;
 use tidelog_types::inventory;
 
-use crate::secret::hide_tokens;
+use crate::redaction::hide_tokens;
 use crate::{Color, Failure};
 
 /// Prints why a command failed.

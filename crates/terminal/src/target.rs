@@ -16,17 +16,17 @@ const CONTEXT: &str = "TIDELOG_CONTEXT";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The bootstrap brokers.
-    pub(crate) bootstrap: Vec<String>,
+    pub bootstrap: Vec<String>,
     /// The expected cluster ID, if the context specifies one.
-    pub(crate) cluster: Option<String>,
+    pub cluster: Option<String>,
     /// The name of the context, if one was used.
-    pub(crate) context: Option<String>,
+    pub context: Option<String>,
     /// What selected this cluster.
-    pub(crate) source: Source,
+    pub source: Source,
     /// The TLS options, or `None` for plaintext.
-    pub(crate) tls: Option<TlsOptions>,
+    pub tls: Option<TlsOptions>,
     /// Where to find the credentials, or `None` to send none.
-    pub(crate) credentials: Option<CredentialOptions>,
+    pub credentials: Option<CredentialOptions>,
     /// Why the connection uses plaintext, if the user may expect a context to turn TLS on.
     tls_warning: Option<String>,
     /// Why no credentials are sent, if the user may expect those of a context.
@@ -35,7 +35,7 @@ pub struct Target {
 
 /// The setting that selected the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
-pub(crate) enum Source {
+pub enum Source {
     /// `-b`.
     #[display("--bootstrap")]
     BootstrapFlag,
@@ -69,7 +69,7 @@ impl fmt::Display for Target {
 impl Target {
     /// Returns the environment variable that takes precedence over the current context (named
     /// `current`), if one is set.
-    pub(crate) fn overriding_variable(current: &str) -> Option<&'static str> {
+    pub fn overriding_variable(current: &str) -> Option<&'static str> {
         let value = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         match (value(BOOTSTRAP), value(CONTEXT)) {
             (Some(_), _) => Some(BOOTSTRAP),
@@ -79,7 +79,7 @@ impl Target {
     }
 
     /// Selects the cluster from the command line and this process's environment.
-    pub(crate) fn find(globals: &Globals) -> Result<Self, Failure> {
+    pub fn find(globals: &Globals) -> Result<Self, Failure> {
         Self::choose(globals, |name| std::env::var_os(name))
     }
 
@@ -221,7 +221,7 @@ mod tests {
         let empty = dir.path().join("none.toml");
         std::fs::write(&file, FILE).unwrap();
         let choose = |file: &std::path::Path, bootstrap: &[&str], context, set: &[(&str, &str)]| {
-            let mut globals = Globals::for_tests();
+            let mut globals = Globals::for_tests("");
             globals.bootstrap = bootstrap.iter().map(ToString::to_string).collect();
             globals.context = Option::map(context, str::to_owned);
             let variable = |name: &str| match set.iter().find(|(known, _)| *known == name) {
@@ -256,7 +256,7 @@ mod tests {
         let file = dir.path().join("config.toml");
         std::fs::write(&file, format!("{FILE}[context.home.tls]\n")).unwrap();
         let choose = |address: &str, context: Option<&str>| {
-            let mut globals = Globals::for_tests();
+            let mut globals = Globals::for_tests("");
             globals.bootstrap = vec![address.to_owned()];
             globals.context = context.map(str::to_owned);
             let variable = |name: &str| (name == "TIDELOG_CONFIG").then(|| file.clone().into());
@@ -277,7 +277,7 @@ mod tests {
         let credentials = "[context.home.credentials]\ntoken_file = \"t\"\n";
         std::fs::write(&file, format!("{FILE}{credentials}")).unwrap();
         let choose = |addresses: &[&str], context: Option<&str>| {
-            let mut globals = Globals::for_tests();
+            let mut globals = Globals::for_tests("");
             globals.bootstrap = addresses.iter().map(ToString::to_string).collect();
             globals.context = context.map(str::to_owned);
             let variable = |name: &str| (name == "TIDELOG_CONFIG").then(|| file.clone().into());
@@ -297,7 +297,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("config.toml");
         std::fs::write(&file, FILE).unwrap();
-        let mut globals = Globals::for_tests();
+        let mut globals = Globals::for_tests("");
         globals.context = Some("nowhere".to_owned());
         let variable = |name: &str| (name == "TIDELOG_CONFIG").then(|| file.clone().into());
         let error = Target::choose(&globals, variable).unwrap_err().to_string();

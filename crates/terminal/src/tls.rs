@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tidelog_client::Tls;
 use tidelog_text::expand_home;
 
-use crate::contexts::saved_path;
+use crate::saved_path::saved_path;
 use crate::{Failure, shell_word};
 
 /// The environment variables for `--tls`, `--tls-ca`, `--tls-cert` and `--tls-key`.
@@ -18,7 +18,7 @@ pub const VARIABLES: [&str; 4] =
 
 /// The TLS flags, which apply to every command.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct TlsFlags {
+pub struct TlsFlags {
     /// Connect with TLS; each of the file options implies it. Falls back to TIDELOG_TLS, then the
     /// context
     #[arg(long, global = true, help_heading = "Global options")]
@@ -38,7 +38,7 @@ pub(crate) struct TlsFlags {
 
 impl TlsFlags {
     /// Returns the options on the command line, or `None` if there are none.
-    pub(crate) fn options(&self) -> Option<TlsOptions> {
+    pub fn options(&self) -> Option<TlsOptions> {
         let Self { tls, tls_ca, tls_cert, tls_key } = self.clone();
         TlsOptions { ca: tls_ca, cert: tls_cert, key: tls_key }.if_on(tls)
     }
@@ -50,19 +50,19 @@ impl TlsFlags {
 pub struct TlsOptions {
     /// The CAs to trust instead of the operating system's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
     /// The client's certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) cert: Option<PathBuf>,
+    pub cert: Option<PathBuf>,
     /// The certificate's private key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
 }
 
 impl TlsOptions {
     /// Takes each option from the flags, or else the environment, or else `context`. Any of them can
     /// turn TLS on, and none can turn it off.
-    pub(crate) fn resolve(
+    pub fn resolve(
         flags: &TlsFlags,
         variable: impl Fn(&str) -> Option<OsString>,
         context: Option<Self>,
@@ -106,7 +106,7 @@ impl TlsOptions {
     }
 
     /// Makes the paths independent of the working directory. Fails if a file cannot be read.
-    pub(crate) fn absolute(mut self) -> Result<Self, Failure> {
+    pub fn absolute(mut self) -> Result<Self, Failure> {
         for path in [&mut self.ca, &mut self.cert, &mut self.key].into_iter().flatten() {
             *path = saved_path(path)?;
         }
@@ -123,7 +123,7 @@ impl TlsOptions {
     }
 
     /// Returns the command-line arguments that select these options.
-    pub(crate) fn arguments(&self) -> Vec<OsString> {
+    pub fn arguments(&self) -> Vec<OsString> {
         let files = [("--tls-ca", &self.ca), ("--tls-cert", &self.cert), ("--tls-key", &self.key)];
         let pair = |flag: &str, path: &Path| [OsString::from(flag), path.into()];
         let pairs = files.iter().filter_map(|(flag, path)| Some(pair(flag, path.as_ref()?)));

@@ -20,12 +20,13 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    pub(crate) fn new(timeout: Duration) -> Self {
+    /// Creates the state for a wait that ends after `timeout`.
+    pub fn new(timeout: Duration) -> Self {
         Self { began: Instant::now(), timeout, reported: None }
     }
 
     /// Reports `reason` on stderr if it is news, and pauses. Fails once the time is up.
-    pub(crate) async fn pause(&mut self, reason: String) -> Result<(), Failure> {
+    pub async fn pause(&mut self, reason: String) -> Result<(), Failure> {
         if self.began.elapsed() >= self.timeout {
             return Err(Failure::new(format!("timed out: {reason}"))
                 .next_step("run the command again to continue"));

@@ -9,11 +9,20 @@ use tidelog_fuzz::targets;
 
 /// Paths under `crates` that read no untrusted bytes: generated code, test support, and code that
 /// parses the user's own input.
-const ELSEWHERE: [&str; 6] =
-    ["proto/src/gen/", "commands/", "workload/", "testing/", "log/src/sim/", "core/src/faults/"];
+const ELSEWHERE: [&str; 9] = [
+    "proto/src/gen/",
+    "admin/",
+    "cli/",
+    "lab/",
+    "terminal/",
+    "workload/",
+    "testing/",
+    "log/src/sim/",
+    "core/src/faults/",
+];
 
 /// Exceptions to [`ELSEWHERE`] that do decode files.
-const HERE: [&str; 2] = ["commands/src/commands/backup", "commands/src/terminal/record/json.rs"];
+const HERE: [&str; 2] = ["admin/src/backup", "terminal/src/record/json.rs"];
 
 /// Matches a function signature. A function that takes bytes and can fail counts as a decoder.
 const DECODER: &str = r"fn\s+(\w+)\s*(?:<[^(]*>)?\s*\(((?:[^()]|\([^()]*\))*)\)\s*->\s*([^{;]+)";

@@ -4,56 +4,69 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The workspace crates that each crate may depend on.
+use crate::crates_below;
+
+/// The crates and the folders of crates that each one may depend on. The first match counts.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("types", &[]),
-    ("log", &["types"]),
-    ("state", &["types"]),
-    ("proto", &["types"]),
-    ("kafka", &[]),
-    ("amqp", &[]),
-    ("tls", &["types"]),
-    ("auth", &["types"]),
-    ("schema", &["types"]),
-    ("remote", &["state", "tls", "types"]),
-    ("raft", &["log", "proto", "remote", "state", "types"]),
-    (
-        "core",
-        &["auth", "kafka", "log", "proto", "raft", "remote", "schema", "state", "tls", "types"],
-    ),
-    // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
-    ("broker", &["amqp", "auth", "core", "kafka", "proto", "types"]),
-    ("client", &["proto", "tls", "types"]),
-    ("testing", &["auth", "broker", "tls", "types"]),
-    ("workload", &["client", "types"]),
-    ("commands", &["auth", "broker", "client", "log", "schema", "tls", "types", "workload"]),
-    ("cli", &["commands"]),
+    ("base/types", &[]),
+    ("base/remote", &["base/", "state"]),
+    ("base/", &["base/types"]),
+    ("log", &["base/types"]),
+    ("state", &["base/types"]),
+    ("proto", &["base/types"]),
+    ("metadata", &["base/types", "state"]),
+    ("raft", &["base/", "log", "metadata", "proto", "state"]),
+    ("core", &["base/", "log", "metadata", "proto", "raft", "state"]),
+    ("features/", &["base/", "core", "features/", "log", "metadata", "proto", "raft", "state"]),
+    ("listeners/listener", &["base/", "core", "proto"]),
+    // Without `core`, a listener reaches partitions only through a session.
+    ("listeners/", &["base/", "features/", "listeners/", "proto"]),
+    ("broker", &["base/", "core", "features/", "listeners/", "metadata", "proto"]),
+    ("client", &["base/tls", "base/types", "proto"]),
+    ("testing", &["base/", "broker"]),
+    ("workload", &["base/types", "client"]),
+    ("terminal", &["base/", "client"]),
+    ("admin", &["base/", "client", "metadata", "terminal"]),
+    ("lab", &["base/", "client", "core", "terminal", "workload"]),
+    ("cli", &["admin", "base/", "broker", "client", "lab", "log", "terminal"]),
     // The checker verifies the other crates, so it must not share code with them.
     ("checker", &[]),
 ];
 
 /// Crates that must not depend on an async runtime or on networking.
-const WITHOUT_RUNTIME: &[&str] =
-    &["types", "state", "log", "kafka", "amqp", "auth", "schema", "checker"];
+const WITHOUT_RUNTIME: &[&str] = &[
+    "types",
+    "state",
+    "metadata",
+    "log",
+    "text",
+    "kafka-wire",
+    "amqp-wire",
+    "auth",
+    "schema",
+    "checker",
+];
 const RUNTIME: &[&str] = &["tokio", "tokio-stream", "tonic", "prost", "futures-util", "openraft"];
 
 struct Manifest {
+    /// The path below `crates`, such as `base/types`.
+    path: String,
     folder: String,
     table: toml::Table,
 }
 
 impl Manifest {
     fn all() -> Vec<Self> {
-        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-        let mut folders: Vec<PathBuf> =
-            fs::read_dir(crates).unwrap().map(|entry| entry.unwrap().path()).collect();
-        folders.push(crates.parent().unwrap().join("tests/checker"));
-        folders.sort();
-        let read = |folder: PathBuf| Self {
-            folder: folder.file_name().unwrap().to_str().unwrap().to_owned(),
-            table: fs::read_to_string(folder.join("Cargo.toml")).unwrap().parse().unwrap(),
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let read = |folder: PathBuf| {
+            let name = folder.file_name().unwrap().to_str().unwrap().to_owned();
+            let path =
+                folder.strip_prefix(root.join("crates")).map(|path| path.display().to_string());
+            let table = fs::read_to_string(folder.join("Cargo.toml")).unwrap().parse().unwrap();
+            Self { path: path.unwrap_or_else(|_| name.clone()), folder: name, table }
         };
-        folders.into_iter().map(read).collect()
+        let checker = root.join("tests/checker");
+        crates_below(&root.join("crates")).into_iter().chain([checker]).map(read).collect()
     }
 
     /// Returns the crate's dependencies, excluding dev-dependencies.
@@ -83,17 +96,25 @@ impl Manifest {
     }
 }
 
+fn covers(pattern: &str, path: &str) -> bool {
+    pattern == path || pattern.ends_with('/') && path.starts_with(pattern)
+}
+
 #[test]
 fn crates_depend_only_on_lower_layers() {
     let manifests = Manifest::all();
-    assert_eq!(manifests.len(), ALLOWED_DEPENDENCIES.len(), "every crate must be listed here");
-    for manifest in manifests {
+    for manifest in &manifests {
         let (_, allowed) = ALLOWED_DEPENDENCIES
             .iter()
-            .find(|(folder, _)| *folder == manifest.folder)
-            .unwrap_or_else(|| panic!("{} is not listed here", manifest.folder));
-        for used in manifest.workspace_dependencies() {
-            assert!(allowed.contains(&used.as_str()), "{} uses {used}", manifest.folder);
+            .find(|(path, _)| covers(path, &manifest.path))
+            .unwrap_or_else(|| panic!("{} is not listed here", manifest.path));
+        for name in manifest.workspace_dependencies() {
+            let used = &manifests.iter().find(|other| other.folder == name).unwrap().path;
+            assert!(
+                allowed.iter().any(|pattern| covers(pattern, used)),
+                "{} uses {used}",
+                manifest.path
+            );
         }
     }
 }

@@ -14,8 +14,8 @@ fn workspace() -> toml::Table {
 #[test]
 fn every_crate_has_the_license() {
     let license = fs::read(root().join("LICENSE")).unwrap();
-    for folder in fs::read_dir(root().join("crates")).unwrap() {
-        let path = folder.unwrap().path().join("LICENSE");
+    for folder in crate::crates_below(&root().join("crates")) {
+        let path = folder.join("LICENSE");
         assert!(fs::read(&path).is_ok_and(|text| text == license), "{}", path.display());
     }
 }

@@ -21,7 +21,7 @@ const FILTERS_MAX: usize = 1000;
 
 /// Arguments of `acl grant` and `acl deny`.
 #[derive(Args, Debug)]
-pub(crate) struct RuleArgs {
+pub struct RuleArgs {
     #[command(flatten)]
     rights: Rights,
     /// Treat each topic and group as the start of a name
@@ -31,7 +31,7 @@ pub(crate) struct RuleArgs {
 
 /// Arguments of `acl revoke`.
 #[derive(Args, Debug)]
-pub(crate) struct RevokeArgs {
+pub struct RevokeArgs {
     #[command(flatten)]
     rules: RuleArgs,
     /// Delete all of the principal's allow rules, or with --deny all of its deny rules

@@ -15,7 +15,7 @@ use super::view::AclView;
 
 /// Arguments of `acl check`.
 #[derive(Args, Debug)]
-pub(crate) struct CheckArgs {
+pub struct CheckArgs {
     #[command(flatten)]
     rights: Rights,
     /// OIDC group of the principal, such as Group:oidc:ops; can be repeated

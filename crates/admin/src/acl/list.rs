@@ -13,7 +13,7 @@ use super::view::{AclView, COLUMNS};
 /// Arguments of `acl list`.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("resource")))]
-pub(crate) struct ListArgs {
+pub struct ListArgs {
     /// List only the rules that name this principal
     #[arg(value_parser = principal)]
     principal: Option<String>,

@@ -12,10 +12,10 @@ use tidelog_terminal::Failure;
 use super::args::{Prune, Pruning};
 use super::configs::{flatten, texts};
 use super::difference::Difference;
-use super::file::Location;
 use super::input::Declarations;
 use super::plan::{Plan, Resource, Stage};
 use super::reset::Inherited;
+use crate::apply::location::Location;
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]

@@ -188,7 +188,7 @@ impl Pair {
         let fewer = self.fewer_partitions().map(|(current, wanted)| {
             at(format!(
                 "has {}, but the file says {wanted}, and partitions cannot be removed",
-                plural(current.into(), "partition")
+                plural(current, "partition")
             ))
             .next_step(format!("nothing was changed: set partitions = {current}, or omit it"))
         });

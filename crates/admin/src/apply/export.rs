@@ -20,7 +20,7 @@ use crate::route::spec::Routes;
 
 /// Arguments of `cluster export`.
 #[derive(Args, Debug)]
-pub(crate) struct ExportArgs {
+pub struct ExportArgs {
     /// Folder for the files, which must be new, empty or an earlier export
     dir: PathBuf,
 }

@@ -13,7 +13,6 @@
 //! overrides, because an omitted config is reset to its default.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use tidelog_terminal::Failure;
@@ -23,6 +22,7 @@ use toml::{Spanned, Value};
 use super::configs::flatten;
 use super::defaults::DefaultsSpec;
 use super::input::{Declarations, Tables};
+use super::location::Location;
 use super::queues::QueueSpec;
 use super::schemas::SubjectSpec;
 use super::security::{AclSpec, QuotaSpec, UserSpec};
@@ -39,30 +39,6 @@ pub(super) struct Declared {
     /// The topic's config overrides. Values such as `7d` are converted to the form that brokers
     /// report, so that they can be compared with the cluster's.
     pub(super) configs: BTreeMap<String, String>,
-}
-
-/// A line of a file.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-#[display("{file} line {line}")]
-pub(super) struct Location {
-    file: String,
-    line: usize,
-}
-
-impl Location {
-    /// Resolves a path that the file names.
-    pub(super) fn resolve(&self, path: &Path) -> PathBuf {
-        Path::new(&self.file).with_file_name(path)
-    }
-
-    /// Describes this line in a message about `other`.
-    pub(super) fn seen_from(&self, other: &Self) -> String {
-        if self.file == other.file {
-            format!("on line {}", self.line)
-        } else {
-            format!("in {self}")
-        }
-    }
 }
 
 #[derive(Default, Deserialize)]

@@ -8,11 +8,12 @@ use tidelog_terminal::{Failure, chain};
 use tidelog_text::{read_text, read_text_from};
 
 use super::defaults::DefaultsSpec;
-use super::file::{self, Declared, Location};
+use super::file::{self, Declared};
 use super::plan::Resource;
 use super::queues::QueueSpec;
 use super::schemas::SubjectSpec;
 use super::security::{AclSpec, QuotaSpec, UserSpec};
+use crate::apply::location::Location;
 use crate::exchange::spec::ExchangeSpec;
 
 const SEE_HELP: &str = "see the file format: tidelog apply --help";

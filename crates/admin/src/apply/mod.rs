@@ -17,6 +17,7 @@ mod export;
 mod file;
 mod folder;
 mod input;
+mod location;
 mod passwords;
 mod plan;
 mod queue_topics;
@@ -173,7 +174,7 @@ fn consequence(
 }
 
 fn reset_configs(pairs: &[Pair]) -> Option<String> {
-    let count = pairs.iter().map(|pair| pair.resets().len() as u64).sum();
+    let count = pairs.iter().map(|pair| pair.resets().len() as u64).sum::<u64>();
     (count > 0).then(|| format!("resets {} that the file omits", plural(count, "config")))
 }
 

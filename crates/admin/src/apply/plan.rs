@@ -13,7 +13,7 @@ use tidelog_terminal::connection::Risks;
 use tidelog_terminal::{Failure, Outcomes};
 
 use super::difference::Difference;
-use super::file::Location;
+use crate::apply::location::Location;
 
 /// Something in the files or in the cluster.
 #[derive(Clone, Debug)]

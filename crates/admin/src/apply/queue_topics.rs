@@ -10,16 +10,9 @@ use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_types::queue::PROTECTION_CONFIG;
 
 use super::difference::Pair;
-use super::queues::{Destinations, queue_key};
+use super::queues::{Destinations, Role, queue_key};
 use super::reset::Inherited;
 use crate::queue::label;
-
-/// What the queue on a topic is for.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Role {
-    Work { is_ordered: bool, partitions: Option<u32> },
-    DeadLetters,
-}
 
 /// Adds the configs that the file omits. An existing topic gains none, but keeps those that it has.
 pub(super) fn complete(

@@ -15,11 +15,10 @@ use super::configs::texts;
 use super::difference::Difference;
 use super::input::Declarations;
 use super::plan::{Plan, Resource, Stage};
-use super::queue_topics::Role;
 use super::route_users::{declared_user, plan_user};
 use crate::route::spec::{RouteUserSpec, Routes};
 
-/// The settings with which a queue gives up waiting records, and that can be added later.
+/// Limits that drop messages. `apply` sets them last, once the dead-letter route exists.
 const LIMITS: [&str; 2] = ["length_max", "ttl"];
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -215,4 +214,11 @@ pub(super) fn export(queues: &[QueueDefinition], routes: &Routes) -> Vec<QueueSp
         settings: queue.settings.into_iter().map(|(name, value)| (name, value.into())).collect(),
     };
     queues.iter().filter(|queue| !is_temporary(queue)).cloned().map(spec).collect()
+}
+
+/// What the queue on a topic is for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Role {
+    Work { is_ordered: bool, partitions: Option<u32> },
+    DeadLetters,
 }

@@ -14,9 +14,9 @@ use tidelog_client::{Client, Error};
 use tidelog_terminal::Failure;
 use tidelog_types::ErrorCode;
 
-use super::file::Location;
 use super::input::Declarations;
 use super::plan::{Plan, Resource};
+use crate::apply::location::Location;
 use crate::schema::{EXTENSIONS, format_of, read};
 
 #[derive(Debug, Deserialize, Serialize)]

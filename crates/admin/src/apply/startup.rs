@@ -11,16 +11,19 @@ use super::comparison::Comparison;
 use super::input::{self, Declarations};
 
 /// Files that have been read, and checked as far as that is possible without a cluster.
+#[derive(derive_more::Debug)]
+#[debug("StartupFiles {{ .. }}")]
 pub struct StartupFiles(Declarations);
 
 impl StartupFiles {
-    pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, Failure> {
+    /// Reads and checks the cluster files at `paths`.
+    pub fn read(paths: &[PathBuf]) -> Result<Self, Failure> {
         input::read(paths).map(Self)
     }
 
     /// Leaves out the users, ACLs and quotas, which a broker without authorization refuses. Tests can then
     /// use the files of a secured cluster.
-    pub(crate) fn without_access_control(mut self, globals: &Globals) -> Self {
+    pub fn without_access_control(mut self, globals: &Globals) -> Self {
         let users = std::mem::take(&mut self.0.users).len() as u64;
         let acls = std::mem::take(&mut self.0.acls).len() as u64;
         let quotas = std::mem::take(&mut self.0.quotas).len() as u64;
@@ -38,7 +41,7 @@ impl StartupFiles {
     /// Makes a single broker match the files. Prints nothing on stdout.
     ///
     /// It asks only if the files put records at risk that an earlier run has stored.
-    pub(crate) async fn apply(self, globals: &Globals, client: &Client) -> Result<(), Failure> {
+    pub async fn apply(self, globals: &Globals, client: &Client) -> Result<(), Failure> {
         let pruning = Pruning::default();
         let args = DiffArgs { files: Vec::new(), replication_factor: Some(1), pruning };
         let mut comparison = Comparison::new(client, self.0, &args).await?;

@@ -18,7 +18,7 @@ use crate::topic::key_hash::Partitioner;
      appears under its final name only \
      when complete. Restore it with `tidelog topic import`."
 )]
-pub(crate) struct ExportArgs {
+pub struct ExportArgs {
     /// Topics to export
     #[arg(required = true, value_name = "TOPIC")]
     pub(super) topics: Vec<TopicName>,
@@ -47,7 +47,7 @@ pub(crate) struct ExportArgs {
      compared with it at the end. Offsets in the new topic start at 0, and committed offsets are \
      translated to match. Retention and compaction are disabled until the import completes."
 )]
-pub(crate) struct ImportArgs {
+pub struct ImportArgs {
     /// File written by `topic export`, or - for stdin
     #[arg(value_name = "FILE")]
     pub(super) file: PathBuf,
@@ -84,7 +84,7 @@ pub(crate) struct ImportArgs {
     key's new partition, in order, with its timestamp and headers. The copy is read back and verified. \
     A group that has read everything starts at the end of the copy."
 )]
-pub(crate) struct CopyArgs {
+pub struct CopyArgs {
     /// Topic to copy
     pub(super) source: TopicName,
     /// Name of the new topic

@@ -28,7 +28,7 @@ pub(super) async fn export(
         match export_queue(client, queue, head.partitions).await {
             Ok(Some((queue, 0))) => saved.push(queue),
             Ok(Some((queue, hidden))) => {
-                let exchanges = plural(hidden.into(), "exchange");
+                let exchanges = plural(hidden, "exchange");
                 let text = format!("the backup leaves out {exchanges} of queue {name}");
                 warn(globals.color(), &format!("{text}: you may not describe them"));
                 saved.push(queue);

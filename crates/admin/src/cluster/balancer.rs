@@ -68,7 +68,7 @@ pub(super) async fn cancel(globals: &Globals, admin: &Admin) -> Result<ExitCode,
         set_mode(admin, &mode).await?;
     }
     let changed = Changed { mode, reverted: admin.cancel_rebalance().await? };
-    let reverted = format!("reverted {}", plural(changed.reverted.into(), "move"));
+    let reverted = format!("reverted {}", plural(changed.reverted, "move"));
     globals
         .output()
         .item("cluster.balancer.mode", &changed, |_| changed.page().sentence(reverted))?;

@@ -15,7 +15,7 @@ use crate::topic::{TopicView, describe};
 
 /// A broker with its replica and leader counts.
 #[derive(Debug, Serialize)]
-pub(crate) struct BrokerView {
+pub struct BrokerView {
     broker: u32,
     incarnation: u32,
     alive: bool,

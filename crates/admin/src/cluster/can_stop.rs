@@ -21,7 +21,7 @@ const COLUMNS: &[Column] = &[Column::text("PARTITION"), Column::text("REASON")];
 
 /// Arguments of `cluster can-stop`.
 #[derive(Args, Debug)]
-pub(crate) struct CanStopArgs {
+pub struct CanStopArgs {
     /// ID of the broker to stop
     // The broker also reads its ID from `TIDELOG_BROKER_ID`, so a pre-stop hook in the broker's
     // container needs no shell to pass the ID.

@@ -10,7 +10,7 @@ use tidelog_terminal::{Column, Failure, Globals};
 
 /// Arguments of `cluster config`.
 #[derive(Args, Debug)]
-pub(crate) struct ConfigArgs {
+pub struct ConfigArgs {
     /// Change a setting, such as replicas.rebuild_after=30m; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,

@@ -20,7 +20,7 @@ const KIND: &str = "cluster.drain";
 
 /// Arguments of `cluster drain`.
 #[derive(Args, Debug)]
-pub(crate) struct DrainArgs {
+pub struct DrainArgs {
     /// ID of the broker
     #[arg(value_name = "ID")]
     broker: u32,
@@ -52,14 +52,14 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
     if args.cancel {
         let replicas = admin.cancel_drain(broker).await?;
         let response = DrainStatus { broker: id, draining: false, replicas, drained: false };
-        let hosted = plural(replicas.into(), "partition");
+        let hosted = plural(replicas, "partition");
         let sentence = format!("cancelled the drain of broker {id}, which still hosts {hosted}");
         let mut page = Page::new().sentence(sentence);
         // The drain is cancelled, whether or not this call succeeds.
         let brokers = admin.cluster().await.map(|cluster| cluster.brokers).unwrap_or_default();
         let held = brokers.iter().find(|known| known.id == broker).map_or(0, |it| it.replicas);
         if held > replicas {
-            let moving = plural((held - replicas).into(), "more partition");
+            let moving = plural(held - replicas, "more partition");
             page = page.sentence(format!(
                 "it has the data of {moving}, whose moves continue; to revert them: tidelog cluster \
                  rebalance --cancel"
@@ -79,10 +79,7 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
             .verdict(true, format!("broker {id} is drained"))
             .sentence(format!("remove it from the cluster: tidelog cluster remove {id}")),
         false => Page::new()
-            .sentence(format!(
-                "broker {id} is draining: {} left",
-                plural(replicas.into(), "partition")
-            ))
+            .sentence(format!("broker {id} is draining: {} left", plural(replicas, "partition")))
             .sentence("follow the progress: tidelog cluster brokers"),
     };
     globals.output().item(KIND, &response, |_| page)?;
@@ -121,7 +118,7 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
             step.end(replicas.into());
             return Ok(0);
         }
-        let rest = format!("{} left on broker {id}", plural(left.into(), "partition"));
+        let rest = format!("{} left on broker {id}", plural(left, "partition"));
         if deadline.is_some_and(|deadline| Instant::now() + POLL_INTERVAL >= deadline) {
             let warnings = admin.balancer_status().await.map(|status| status.warnings);
             let causes = warnings.unwrap_or_default().into_iter().take(CAUSES_MAX);

@@ -11,7 +11,7 @@ use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels};
 
 /// Arguments of `cluster finalize-upgrade`.
 #[derive(Args, Debug)]
-pub(crate) struct FinalizeUpgradeArgs {
+pub struct FinalizeUpgradeArgs {
     /// Feature level (like Kafka's metadata.version) to raise the cluster to; the default is the
     /// highest that all brokers support
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]

@@ -27,7 +27,7 @@ const NAMES_MAX: usize = 10;
 
 /// Arguments of `cluster health`.
 #[derive(Args, Debug)]
-pub(crate) struct HealthArgs {
+pub struct HealthArgs {
     /// Keep checking and print every change, until Ctrl-C
     #[arg(short, long)]
     watch: bool,
@@ -41,7 +41,7 @@ pub(crate) struct HealthArgs {
 
 /// The cluster's health, as one of its brokers sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct HealthView {
+pub struct HealthView {
     healthy: bool,
     /// `healthy`, `degraded`, `unavailable`, or `unreachable` if no broker responded.
     status: &'static str,

@@ -9,7 +9,7 @@ use tidelog_terminal::{Failure, Globals, Page, or_dash};
 
 /// A summary of the cluster.
 #[derive(Debug, Serialize)]
-pub(crate) struct Info {
+pub struct Info {
     cluster_id: String,
     version: String,
     answered_by: u32,

@@ -15,7 +15,7 @@ use tidelog_terminal::{Column, Failure, Globals, Outcomes};
     after_help = "The filter applies until the broker restarts. The configuration file is not \
         changed."
 )]
-pub(crate) struct LogLevelArgs {
+pub struct LogLevelArgs {
     /// Log filter: error, warn, info, debug, trace, or a list such as info,tidelog_raft=debug
     filter: String,
     /// Change only these brokers; repeatable or comma-separated

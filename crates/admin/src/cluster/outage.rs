@@ -77,13 +77,13 @@ impl Outage {
         if self.without_place > 0 {
             line += &format!(
                 "; {} cannot be rebuilt without another broker that has free disk space",
-                plural(self.without_place.into(), "replica")
+                plural(self.without_place, "replica")
             );
         }
         if self.without_quorum > 0 {
             line += &format!(
                 "; {} cannot be rebuilt: the partition has no leader",
-                plural(self.without_quorum.into(), "replica")
+                plural(self.without_quorum, "replica")
             );
         }
         if self.replicas + self.moving == 0 {
@@ -106,7 +106,7 @@ impl Outage {
             [most @ .., last] => format!("brokers {} and {last}", most.join(", ")),
             [] => String::new(),
         };
-        let what = plural(rebuildable.into(), "replica");
+        let what = plural(rebuildable, "replica");
         match self.rebuild_in_ms {
             Some(0) => format!("{what} {} due to be rebuilt on {onto} now", be(rebuildable)),
             Some(left) => {
@@ -133,7 +133,7 @@ fn be(count: u32) -> &'static str {
 }
 
 fn are(count: u32) -> String {
-    format!("{} {}", plural(count.into(), "replica"), be(count))
+    format!("{} {}", plural(count, "replica"), be(count))
 }
 
 fn seconds(ms: u64) -> String {

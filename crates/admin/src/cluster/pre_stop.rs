@@ -36,7 +36,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 #[command(after_help = "Run it in the broker's container, with only that broker as the bootstrap \
     address. Unlike can-stop, it retries after every error. It does not wait for a broker that is \
     not a member of a cluster, or for a healthy partition with fewer than three replicas.")]
-pub(crate) struct PreStopArgs {
+pub struct PreStopArgs {
     /// ID of the broker to stop
     #[arg(value_name = "ID", env = "TIDELOG_BROKER_ID")]
     broker: u32,

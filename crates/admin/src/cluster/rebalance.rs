@@ -15,7 +15,7 @@ use crate::topic::{MOVES, Move};
 /// Arguments of `cluster rebalance`.
 #[derive(Args, Debug)]
 #[group(multiple = false)]
-pub(crate) struct RebalanceArgs {
+pub struct RebalanceArgs {
     /// Show the planned moves without starting them
     #[arg(long)]
     dry_run: bool,

@@ -11,7 +11,7 @@ use tidelog_types::BrokerId;
 
 /// Arguments of `cluster remove`.
 #[derive(Args, Debug)]
-pub(crate) struct RemoveArgs {
+pub struct RemoveArgs {
     /// ID of the broker, which must be drained first, unless it is down and has no replicas
     #[arg(value_name = "ID")]
     broker: u32,

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `cluster replace`.
 #[derive(Args, Debug)]
-pub(crate) struct ReplaceArgs {
+pub struct ReplaceArgs {
     /// ID of the broker, which must be running with an empty data directory
     #[arg(value_name = "ID")]
     broker: u32,

@@ -26,7 +26,7 @@ const VOTERS_MIN: usize = 3;
 #[command(after_help = "It starts and stops no process. Run it before you stop the brokers above \
     N, or after you start new ones. It rebalances only if a broker has less than half of its share \
     of the replicas, and the moves continue in the background.")]
-pub(crate) struct ResizeArgs {
+pub struct ResizeArgs {
     /// Number of brokers, whose IDs are 1 to N
     #[arg(value_name = "N", value_parser = value_parser!(u32).range(1..=10_000))]
     size: u32,

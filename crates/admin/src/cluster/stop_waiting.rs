@@ -13,7 +13,7 @@ use super::health::abbreviate;
 
 /// Arguments of `cluster stop-waiting`.
 #[derive(Args, Debug)]
-pub(crate) struct StopWaitingArgs {
+pub struct StopWaitingArgs {
     /// ID of the broker that `cluster health` names
     #[arg(value_name = "ID")]
     broker: u32,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use tidelog_client::{Client, CommitError, ConsumeError, Consumer, ConsumerRecord, ReadError};
+use tidelog_client::{Client, ConsumeError, Consumer, ConsumerRecord, ReadError};
 use tidelog_terminal::{Failure, Interrupt, Zone, chain, shell_word};
-use tidelog_types::{ErrorCode, GroupName, TopicPartition};
+use tidelog_types::{GroupName, TopicPartition};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::args::ConsumeArgs;
@@ -133,18 +133,5 @@ fn consume_failure(error: ConsumeError, group: &GroupName) -> Failure {
             Failure::from(*source).at(|message| format!("{outer}: {message}"))
         }
         error => Failure::new(chain(&error)),
-    }
-}
-
-impl From<CommitError> for Failure {
-    fn from(error: CommitError) -> Self {
-        let code: Option<ErrorCode> = error.code();
-        let failure = Self::new(chain(&error)).code(code);
-        failure.next_step(match error {
-            CommitError::Leave(_) => {
-                "this member's partitions are reassigned after the 10 s session timeout"
-            }
-            _ => "records printed since the last commit will be redelivered",
-        })
     }
 }

@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::process::ExitCode;
 use std::task::Poll;
 
-use tidelog_client::{ErrorCode, ReadError, ReadRecord};
+use tidelog_client::ReadRecord;
 use tidelog_terminal::record::{Consumed, Content};
-use tidelog_terminal::{Failure, Interrupt, Outcomes, chain};
+use tidelog_terminal::{Failure, Interrupt, Outcomes};
 
 use super::bounded::BoundedReader;
 use super::sink::Sink;
@@ -77,26 +77,5 @@ pub(crate) fn consumed(record: ReadRecord) -> Consumed {
             value: record.value,
             headers: headers.map(|header| (header.name.to_string(), header.value)).collect(),
         },
-    }
-}
-
-impl From<ReadError> for Failure {
-    fn from(error: ReadError) -> Self {
-        let failure = Self::new(chain(&error));
-        match error {
-            ReadError::OffsetOutOfRange { .. } => failure
-                .code(Some(ErrorCode::OffsetOutOfRange))
-                .next_step("read from the earliest offset: --from start"),
-            ReadError::Unavailable { .. } => {
-                failure.next_step("check `tidelog cluster health`, then try again")
-            }
-            ReadError::Gap { .. } | ReadError::Corrupt { .. } => {
-                failure.next_step("this indicates corruption or a bug: check the broker logs")
-            }
-            ReadError::Client { partition, source } if source.is_access_denied() => {
-                Self::from(*source).at(|message| format!("{partition} cannot be read: {message}"))
-            }
-            _ => failure,
-        }
     }
 }

@@ -35,7 +35,7 @@ pub enum ExchangeCommand {
 
 /// Names an exchange.
 #[derive(Args, Debug)]
-pub(crate) struct Target {
+pub struct Target {
     /// Name of the exchange
     exchange: String,
     /// vhost:NAME for an AMQP virtual host other than /
@@ -45,7 +45,7 @@ pub(crate) struct Target {
 
 /// Arguments of `exchange create`.
 #[derive(Args, Debug)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     #[command(flatten)]
     target: Target,
     /// How bindings are matched
@@ -67,7 +67,7 @@ pub(crate) struct CreateArgs {
 
 /// Arguments of `exchange bind` and `unbind`.
 #[derive(Args, Debug)]
-pub(crate) struct BindArgs {
+pub struct BindArgs {
     #[command(flatten)]
     target: Target,
     /// Queue that gets the messages

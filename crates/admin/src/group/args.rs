@@ -31,7 +31,7 @@ pub enum GroupCommand {
                         compacted topic it is an upper bound. SECONDS is the age of the first \
                         uncommitted record. DELETED (with -o wide) counts records that retention \
                         or a trim deleted before the group committed them.")]
-pub(crate) struct DescribeArgs {
+pub struct DescribeArgs {
     /// ID of the group
     pub(crate) group: String,
     /// Show the committed offset and lag of each partition
@@ -50,7 +50,7 @@ pub(crate) struct DescribeArgs {
         from the new offsets, and can no longer commit the records that it was processing. With \
         --topic, a group that does not exist is created."
 )]
-pub(crate) struct SeekArgs {
+pub struct SeekArgs {
     /// ID of the group
     pub(crate) group: String,
     /// New position: start (or earliest), end (or latest), an offset, @TIME or @-1h (one hour ago)
@@ -68,14 +68,14 @@ pub(crate) struct SeekArgs {
 
 /// Arguments of `group delete`.
 #[derive(Args, Debug)]
-pub(crate) struct DeleteArgs {
+pub struct DeleteArgs {
     /// ID of the group
     pub(crate) group: String,
 }
 
 /// Arguments of `group delete-offsets`.
 #[derive(Args, Debug)]
-pub(crate) struct DeleteOffsetsArgs {
+pub struct DeleteOffsetsArgs {
     /// ID of the group
     pub(crate) group: String,
     /// Topics or partitions, such as orders or orders/0; repeatable or comma-separated

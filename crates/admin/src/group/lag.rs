@@ -51,7 +51,7 @@ impl Lag {
     /// Renders a line with the group's total lag, followed by a table of its partitions.
     /// `is_upper_bound` means that the lag may count records that compaction has removed.
     pub(super) fn page(&self, zone: Zone, is_upper_bound: bool) -> Page {
-        let lag = self.partitions.iter().filter_map(|partition| partition.lag_records).sum();
+        let lag = self.partitions.iter().filter_map(|partition| partition.lag_records).sum::<u64>();
         let lag = plural(lag, "record");
         let mut heading = match is_upper_bound {
             true => format!(
@@ -61,7 +61,7 @@ impl Lag {
             false => format!("{}, {lag} behind", self.title),
         };
         let deleted =
-            self.partitions.iter().filter_map(|partition| partition.deleted_records).sum();
+            self.partitions.iter().filter_map(|partition| partition.deleted_records).sum::<u64>();
         if deleted > 0 {
             heading += &format!(", {} deleted before being consumed", plural(deleted, "record"));
         }

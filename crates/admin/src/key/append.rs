@@ -19,7 +19,7 @@ use crate::produce::header;
 #[command(
     after_help = "If a condition fails, nothing is written and the exit code is 7. All keys must belong to one partition."
 )]
-pub(crate) struct AppendArgs {
+pub struct AppendArgs {
     /// Name of the topic
     topic: TopicName,
     /// The key

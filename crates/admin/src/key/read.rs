@@ -33,7 +33,7 @@ struct Source {
 
 /// Arguments of `key get`.
 #[derive(Args, Debug)]
-pub(crate) struct GetArgs {
+pub struct GetArgs {
     #[command(flatten)]
     source: Source,
     /// The key
@@ -45,7 +45,7 @@ pub(crate) struct GetArgs {
 
 /// Arguments of `key history`.
 #[derive(Args, Debug)]
-pub(crate) struct HistoryArgs {
+pub struct HistoryArgs {
     #[command(flatten)]
     source: Source,
     /// The key
@@ -72,7 +72,7 @@ pub(crate) struct HistoryArgs {
 
 /// Arguments of `key scan`.
 #[derive(Args, Debug)]
-pub(crate) struct ScanArgs {
+pub struct ScanArgs {
     #[command(flatten)]
     source: Source,
     /// Print only the keys that start with this text
@@ -88,7 +88,7 @@ pub(crate) struct ScanArgs {
 #[command(
     after_help = "A deleted key is printed without a value. On exit, the token for --resume is printed on stderr."
 )]
-pub(crate) struct WatchArgs {
+pub struct WatchArgs {
     /// Name of the topic
     topic: TopicName,
     /// Print only the keys that start with this text

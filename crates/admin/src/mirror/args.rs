@@ -39,7 +39,7 @@ pub enum MirrorCommand {
 
 /// The mirror that a command changes.
 #[derive(Args, Debug)]
-pub(crate) struct Named {
+pub struct Named {
     /// Name of the mirror
     pub(super) name: String,
     /// Show what would happen, and change nothing
@@ -55,7 +55,7 @@ impl Named {
 
 /// Arguments of `mirror create`.
 #[derive(Args, Debug)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     #[command(flatten)]
     pub(super) mirror: Named,
     /// Copy the topics whose whole name matches this regular expression, including later ones
@@ -89,7 +89,7 @@ pub(crate) struct CreateArgs {
 
 /// Arguments of `mirror status`.
 #[derive(Args, Debug)]
-pub(crate) struct StatusArgs {
+pub struct StatusArgs {
     /// Name of the mirror [default: all]
     pub(super) name: Option<String>,
     /// Also list the partitions
@@ -99,7 +99,7 @@ pub(crate) struct StatusArgs {
 
 /// Arguments of `mirror verify`.
 #[derive(Args, Debug)]
-pub(crate) struct VerifyArgs {
+pub struct VerifyArgs {
     /// Name of the mirror
     pub(super) name: String,
     /// Topics to compare [default: all]
@@ -128,7 +128,7 @@ pub(crate) struct Selection {
 
 /// Arguments of `mirror accept`.
 #[derive(Args, Debug)]
-pub(crate) struct AcceptArgs {
+pub struct AcceptArgs {
     #[command(flatten)]
     pub(super) mirror: Named,
     /// Items as `mirror status` names them, such as subject:cards-value
@@ -138,7 +138,7 @@ pub(crate) struct AcceptArgs {
 
 /// Arguments of `mirror promote`.
 #[derive(Args, Debug)]
-pub(crate) struct PromoteArgs {
+pub struct PromoteArgs {
     #[command(flatten)]
     pub(super) selection: Selection,
     /// Continue without an item that needs consent, as `mirror status` names it. Repeatable
@@ -148,7 +148,7 @@ pub(crate) struct PromoteArgs {
 
 /// Arguments of `mirror failover`.
 #[derive(Args, Debug)]
-pub(crate) struct FailoverArgs {
+pub struct FailoverArgs {
     #[command(flatten)]
     pub(super) promotion: PromoteArgs,
     /// Give the groups the offsets from when all copies were complete, so that they repeat input whose output was lost. With false, they skip that input
@@ -161,7 +161,7 @@ pub(crate) struct FailoverArgs {
 
 /// Arguments of `mirror rejoin`.
 #[derive(Args, Debug)]
-pub(crate) struct RejoinArgs {
+pub struct RejoinArgs {
     #[command(flatten)]
     pub(super) selection: Selection,
     /// If a topic has diverged, save its uncopied records to TOPIC.diverged and copy it again

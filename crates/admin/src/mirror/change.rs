@@ -53,7 +53,7 @@ pub(super) async fn create(
     let size = format!(
         "{} with {}",
         plural(preview.topics.len() as u64, "topic"),
-        plural(preview.partitions.into(), "partition")
+        plural(preview.partitions, "partition")
     );
     let verdict = match dry_run {
         true => format!("mirror {name} would copy {size}"),

@@ -119,7 +119,7 @@ fn check_rewound(promotion: &Promotion) -> Result<(), Failure> {
 
 fn loss(promotion: &Promotion) -> String {
     let topics = plural(promotion.topics.len() as u64, "topic");
-    let lag = plural(promotion.topics.iter().map(|topic| topic.lag_records).sum(), "record");
+    let lag = plural(promotion.topics.iter().map(|topic| topic.lag_records).sum::<u64>(), "record");
     match promotion.report.as_ref().and_then(|report| report.complete_to) {
         Some(time) => format!(
             "{topics} with a last known lag of {lag}, giving up any record since {} that has not arrived",

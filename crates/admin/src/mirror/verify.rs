@@ -101,7 +101,7 @@ fn coverage(state: &StateComparison) -> String {
 }
 
 fn verdict(results: &[Verified], is_quick: bool) -> String {
-    let sum = |count: fn(&Verified) -> u64| results.iter().map(count).sum();
+    let sum = |count: fn(&Verified) -> u64| results.iter().map(count).sum::<u64>();
     let equal = plural(sum(|result| result.equal), "record");
     let others = [
         (sum(|result| result.one_sided), "in one cluster only, after compaction or a failover"),

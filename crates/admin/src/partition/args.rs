@@ -28,7 +28,7 @@ pub enum PartitionCommand {
 
 /// Arguments of `partition list`.
 #[derive(Args, Debug)]
-pub(crate) struct ListArgs {
+pub struct ListArgs {
     /// List only these topics
     #[arg(value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,
@@ -45,7 +45,7 @@ pub(crate) struct ListArgs {
 
 /// Arguments of `partition transfer-leader`.
 #[derive(Args, Debug)]
-pub(crate) struct TransferArgs {
+pub struct TransferArgs {
     /// The partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     pub(crate) partition: TopicPartition,
@@ -56,7 +56,7 @@ pub(crate) struct TransferArgs {
 
 /// Arguments of `partition move`.
 #[derive(Args, Debug)]
-pub(crate) struct MoveArgs {
+pub struct MoveArgs {
     /// Partitions and their new brokers, with the preferred leader first, such as orders/0:1,2,4
     #[arg(value_name = "TOPIC/PARTITION:BROKERS", value_parser = partition_move, required = true)]
     pub(crate) moves: Vec<PartitionMove>,
@@ -73,7 +73,7 @@ pub(crate) struct MoveArgs {
 
 /// Arguments of `partition raft`.
 #[derive(Args, Debug)]
-pub(crate) struct RaftArgs {
+pub struct RaftArgs {
     /// The partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     pub(crate) partition: TopicPartition,
@@ -81,7 +81,7 @@ pub(crate) struct RaftArgs {
 
 /// Arguments of `partition scrub`.
 #[derive(Args, Debug)]
-pub(crate) struct ScrubArgs {
+pub struct ScrubArgs {
     /// The partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     pub(crate) partition: TopicPartition,
@@ -95,7 +95,7 @@ pub(crate) struct ScrubArgs {
 
 /// Arguments of `partition unsafe-recover`.
 #[derive(Args, Debug)]
-pub(crate) struct UnsafeRecoverArgs {
+pub struct UnsafeRecoverArgs {
     /// The partitions, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     #[arg(required_unless_present = "all", conflicts_with = "all")]

@@ -42,7 +42,7 @@ pub(super) async fn run(globals: &Globals, args: &MoveArgs) -> Result<ExitCode, 
     let admin = client.admin();
     if args.dry_run {
         let changed = admin.check_moves(args.moves.clone()).await?;
-        let sentence = format!("{} would move", plural(changed.into(), "partition"));
+        let sentence = format!("{} would move", plural(changed, "partition"));
         globals.output().item("partition.move", &changed, |_| Page::new().sentence(sentence))?;
         return Ok(ExitCode::SUCCESS);
     }

@@ -23,7 +23,7 @@ const PARTITIONS_PER_CALL: usize = 1_000;
 
 /// A partition's Raft group, as reported by its replicas.
 #[derive(Debug, Serialize)]
-pub(crate) struct RaftGroupView {
+pub struct RaftGroupView {
     topic: String,
     partition: u32,
     leader: Option<u32>,

@@ -14,7 +14,7 @@ use crate::group::seek::position;
 
 /// Arguments of `queue seek`.
 #[derive(Args, Debug)]
-pub(crate) struct SeekArgs {
+pub struct SeekArgs {
     #[command(flatten)]
     target: Target,
     /// The first record to deliver: start, end, an offset, @TIME or @-1h
@@ -33,7 +33,8 @@ struct Changed<'a> {
 }
 
 pub(super) async fn purge(globals: &Globals, queue: &Queue) -> Result<(), Failure> {
-    let waiting = queue.describe().await?.partitions.iter().map(|it| it.ready + it.delayed).sum();
+    let waiting =
+        queue.describe().await?.partitions.iter().map(|it| it.ready + it.delayed).sum::<u64>();
     let name = queue.name();
     confirm(
         globals,

@@ -12,7 +12,7 @@ use super::Target;
 
 /// Arguments of `queue config`.
 #[derive(Args, Debug)]
-pub(crate) struct ConfigArgs {
+pub struct ConfigArgs {
     #[command(flatten)]
     target: Target,
     /// Change a setting, such as lease=2m or ttl=none; repeatable

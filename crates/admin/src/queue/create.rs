@@ -13,7 +13,7 @@ use crate::group::seek::position;
 
 /// Arguments of `queue create`.
 #[derive(Args, Debug)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// Name of the queue
     queue: String,
     /// Topic that holds the records [default: the queue's name]

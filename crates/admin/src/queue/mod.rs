@@ -44,7 +44,7 @@ pub enum QueueCommand {
 
 /// Names an existing queue.
 #[derive(Args, Debug)]
-pub(crate) struct Target {
+pub struct Target {
     /// Name of the queue
     queue: String,
     /// Namespace of the queue: vhost:NAME for an AMQP virtual host, or share:GROUP for a Kafka share

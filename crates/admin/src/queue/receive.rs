@@ -20,7 +20,7 @@ const CALL_RECORDS_MAX: usize = 100;
 #[command(
     after_help = "To look at a queue's records without leasing them, use `tidelog consume` on its topic."
 )]
-pub(crate) struct ReceiveArgs {
+pub struct ReceiveArgs {
     #[command(flatten)]
     target: Target,
     /// Stop after this many records

@@ -20,7 +20,7 @@ use crate::produce::{Encoding, LineFormat, header, read_stdin};
 #[command(
     after_help = "`tidelog produce` to the queue's topic also adds records to the queue. It reads more input formats, and is faster."
 )]
-pub(crate) struct SendArgs {
+pub struct SendArgs {
     #[command(flatten)]
     target: Target,
     /// The records' values [default: the lines of stdin]

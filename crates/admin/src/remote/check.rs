@@ -18,7 +18,7 @@ const CONCURRENCY: usize = 32;
 
 /// Arguments of `remote check`.
 #[derive(Args, Debug)]
-pub(crate) struct CheckArgs {
+pub struct CheckArgs {
     #[command(flatten)]
     selection: Selection,
     /// Download every object and verify its checksums, instead of only its size

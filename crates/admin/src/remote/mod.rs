@@ -33,7 +33,7 @@ pub enum RemoteCommand {
 
 /// The topics of a subcommand.
 #[derive(Args, Debug)]
-pub(crate) struct Selection {
+pub struct Selection {
     /// The topics; the default is all tiered topics
     #[arg(value_name = "TOPIC")]
     topics: Vec<TopicName>,

@@ -20,7 +20,7 @@ use crate::move_report;
 
 /// Arguments of `cluster restore`.
 #[derive(Args, Debug)]
-pub(crate) struct ClusterArgs {
+pub struct ClusterArgs {
     /// The lost cluster's object store, which must be the remote.url or remote.rehearsal_url of this cluster's brokers
     #[arg(long, value_name = "URL")]
     from: Option<String>,
@@ -39,7 +39,7 @@ pub(crate) struct ClusterArgs {
 
 /// Arguments of `topic restore`.
 #[derive(Args, Debug)]
-pub(crate) struct TopicArgs {
+pub struct TopicArgs {
     /// The deleted topic
     topic: TopicName,
     /// Restore it under this name

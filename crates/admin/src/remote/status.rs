@@ -14,7 +14,7 @@ use crate::move_report;
 
 /// Arguments of `remote status`.
 #[derive(Args, Debug)]
-pub(crate) struct StatusArgs {
+pub struct StatusArgs {
     #[command(flatten)]
     selection: Selection,
     /// Also show each partition's offsets

@@ -28,7 +28,7 @@ pub enum RouteCommand {
 
 /// Selects the routes that match all its options.
 #[derive(Args, Debug, Default, PartialEq)]
-pub(crate) struct Filter {
+pub struct Filter {
     /// Only the routes whose user lacks a right or does not exist
     #[arg(long)]
     suspended: bool,
@@ -45,7 +45,7 @@ pub(crate) struct Filter {
 
 /// Arguments of `route adopt`.
 #[derive(Args, Debug)]
-pub(crate) struct AdoptArgs {
+pub struct AdoptArgs {
     #[command(flatten)]
     filter: Filter,
     /// The new user [default: you]

@@ -16,7 +16,7 @@ use super::quoted;
     after_help = "The token authenticates as User:admin, to whom ACLs don't apply. To replace \
     a token, add the new hash on all brokers, switch the clients, and then remove the old hash."
 )]
-pub(crate) struct AdminTokenArgs {
+pub struct AdminTokenArgs {
     /// File to write the token to, with mode 0600; it must not exist
     file: PathBuf,
 }

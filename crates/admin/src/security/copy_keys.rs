@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 #[command(after_help = "It copies broker-ID.server.pem, .server.key, .broker.pem and .broker.key \
     without their prefix. It also copies clients-ca.pem and brokers-ca.pem, which may have the \
     prefix too. The Helm chart runs it in a sidecar.")]
-pub(crate) struct CopyKeysArgs {
+pub struct CopyKeysArgs {
     /// Directory with the files of all brokers, such as the mounted Secret tidelog-brokers
     from: PathBuf,
     /// Directory for this broker's files

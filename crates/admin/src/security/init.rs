@@ -12,7 +12,7 @@ use super::{DAYS_MAX, Written, quoted, start_command};
 
 /// Arguments of `security init`.
 #[derive(Args, Debug)]
-pub(crate) struct InitArgs {
+pub struct InitArgs {
     /// Directory for the new files; nothing in it is overwritten
     dir: PathBuf,
     /// The 1, 3 or 5 brokers that form the cluster, comma-separated. PORT is the internal port;

@@ -12,7 +12,7 @@ use super::{DAYS_MAX, Written, quoted, start_command};
 /// Arguments of `security issue`.
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("owner").required(true)))]
-pub(crate) struct IssueArgs {
+pub struct IssueArgs {
     /// Directory that `security init` created
     dir: PathBuf,
     /// Broker to add or renew; a new one needs a host, and may have an internal port

@@ -12,7 +12,7 @@ use super::{Written, quoted};
 
 /// Arguments of `security rotate-ca`.
 #[derive(Args, Debug)]
-pub(crate) struct RotateArgs {
+pub struct RotateArgs {
     /// Directory that `security init` created
     dir: PathBuf,
     /// The step to run. Copy the changed files to all brokers and clients before the next one

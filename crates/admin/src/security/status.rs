@@ -34,7 +34,7 @@ const COLUMNS: &[Column] = &[
 
 /// Arguments of `security status`.
 #[derive(Args, Debug)]
-pub(crate) struct StatusArgs {
+pub struct StatusArgs {
     /// Call `enforce` unsafe if it would have denied a request this recently
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     within: Duration,

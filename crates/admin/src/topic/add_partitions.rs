@@ -106,9 +106,6 @@ impl Preview {
                 page = page.verdict(false, "the topic is compacted, so a moved key's old value stays for ever: its tombstone goes to another partition");
             }
         }
-        page.verdict(
-            true,
-            format!("this would add {} to {topic}", plural((*added).into(), "partition")),
-        )
+        page.verdict(true, format!("this would add {} to {topic}", plural(*added, "partition")))
     }
 }

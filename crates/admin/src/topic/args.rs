@@ -59,7 +59,7 @@ command asks before it changes existing topics.";
 
 /// Arguments of `topic create`.
 #[derive(Args, Debug)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// Topic names: 1 to 249 characters from a-z A-Z 0-9 . _ -
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,
@@ -80,7 +80,7 @@ pub(crate) struct CreateArgs {
 
 /// Arguments of `topic list`.
 #[derive(Args, Debug)]
-pub(crate) struct ListArgs {
+pub struct ListArgs {
     /// List only these topics, or those that match a pattern such as 'shop.*'
     #[arg(value_name = "TOPIC")]
     pub(crate) topics: Vec<Selector>,
@@ -88,7 +88,7 @@ pub(crate) struct ListArgs {
 
 /// Arguments of `topic describe`.
 #[derive(Args, Debug)]
-pub(crate) struct DescribeArgs {
+pub struct DescribeArgs {
     /// Topics to describe, or patterns such as 'shop.*'
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<Selector>,
@@ -96,7 +96,7 @@ pub(crate) struct DescribeArgs {
 
 /// Arguments of `topic delete`.
 #[derive(Args, Debug)]
-pub(crate) struct DeleteArgs {
+pub struct DeleteArgs {
     /// Topics to delete, or patterns such as 'shop.*'
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<Selector>,
@@ -107,7 +107,7 @@ pub(crate) struct DeleteArgs {
 
 /// Arguments of `topic add-partitions`.
 #[derive(Args, Debug)]
-pub(crate) struct AddPartitionsArgs {
+pub struct AddPartitionsArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
     /// New total number of partitions, including the existing ones
@@ -123,7 +123,7 @@ pub(crate) struct AddPartitionsArgs {
 #[command(
     after_help = "A read-only topic refuses all producers. Its retention and compaction pause."
 )]
-pub(crate) struct ModeArgs {
+pub struct ModeArgs {
     /// Topics, or patterns such as 'shop.*'
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<Selector>,
@@ -140,7 +140,7 @@ pub(crate) struct ModeArgs {
 #[command(after_help = "\
 The cluster picks the brokers by rack and load, and copies the data while the topic stays in use. \
 The command asks before it removes replicas.")]
-pub(crate) struct SetReplicationFactorArgs {
+pub struct SetReplicationFactorArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
     /// New number of replicas per partition
@@ -156,7 +156,7 @@ pub(crate) struct SetReplicationFactorArgs {
 
 /// Arguments of `topic trim`.
 #[derive(Args, Debug)]
-pub(crate) struct TrimArgs {
+pub struct TrimArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
     /// Delete the records before this position: an offset, end (all records), @TIME or @-1h (one
@@ -174,7 +174,7 @@ pub(crate) struct TrimArgs {
 
 /// Arguments of `topic config`.
 #[derive(Args, Debug)]
-pub(crate) struct ConfigArgs {
+pub struct ConfigArgs {
     /// Topics, or patterns such as 'shop.*'
     #[arg(required = true, value_name = "TOPIC")]
     pub(crate) topics: Vec<Selector>,
@@ -184,7 +184,7 @@ pub(crate) struct ConfigArgs {
 
 /// The flags that `topic config` and `topic defaults` share.
 #[derive(Args, Debug)]
-pub(crate) struct ConfigChanges {
+pub struct ConfigChanges {
     /// Set a config, such as retention.ms=7d or retention.bytes=1GiB; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) set: Vec<(String, String)>,

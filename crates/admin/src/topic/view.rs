@@ -78,8 +78,10 @@ impl TopicView {
 
     /// Formats the number of records. It is a lower bound if some leaders did not report offsets.
     pub(super) fn records(&self) -> String {
-        let known =
-            plural(self.partitions.iter().filter_map(PartitionView::records).sum(), "record");
+        let known = plural(
+            self.partitions.iter().filter_map(PartitionView::records).sum::<u64>(),
+            "record",
+        );
         match self.partitions.iter().filter(|partition| partition.records().is_none()).count() {
             0 => known,
             silent => {

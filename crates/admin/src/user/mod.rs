@@ -47,7 +47,7 @@ pub enum UserCommand {
 
 /// Arguments of `user create`.
 #[derive(Args, Debug)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     #[command(flatten)]
     user: ChangeArgs,
     /// If the user exists, succeed, and set the given password unless the user already has it
@@ -57,7 +57,7 @@ pub(crate) struct CreateArgs {
 
 /// Arguments of `user create` and `user set-password`.
 #[derive(Args, Debug)]
-pub(crate) struct ChangeArgs {
+pub struct ChangeArgs {
     /// Name of the user
     #[arg(value_parser = stored_name)]
     name: String,

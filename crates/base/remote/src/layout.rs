@@ -12,7 +12,7 @@
 //! CLUSTER/probes/ID                               written and deleted by `tidelog doctor`
 //! ```
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 
 use tidelog_state::ClusterId;
 use tidelog_state::archive::{Origin, Row};

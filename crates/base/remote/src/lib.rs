@@ -3,7 +3,7 @@
 //! A [`Store`] has five operations. [`CloudStore`] implements them for S3, Azure, GCS and a directory,
 //! and the simulator replaces it. A broker's [`Bucket`] adds checksums, a bounded cache and counters.
 //! Each replica reads its archive through a [`RemoteLog`]. What to upload, evict and delete is decided
-//! in `tidelog-core`.
+//! in `tidelog-tiering`.
 //!
 //! | Module | Job |
 //! |---|---|

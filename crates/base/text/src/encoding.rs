@@ -118,7 +118,7 @@ fn invalid(message: impl Into<String>) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use crate::*;
+    use super::*;
 
     /// Returns one byte per read, like a slow pipe.
     struct Trickle<'a>(&'a [u8]);

@@ -108,7 +108,7 @@ impl From<Endpoint> for ListenerId {
 
 #[cfg(test)]
 mod tests {
-    use crate::*;
+    use super::*;
 
     #[test]
     fn a_listener_name_parses_back() {

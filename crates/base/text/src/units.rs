@@ -76,7 +76,7 @@ fn unsigned(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use crate::*;
+    use super::*;
 
     #[test]
     fn sizes_have_decimal_and_binary_units() {

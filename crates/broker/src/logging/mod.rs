@@ -27,6 +27,13 @@ use tidelog_core::{LogFilter, WithTopicNames};
 const QUIET: &str = "openraft=error,openraft::raft=off,\
     h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,sled=warn";
 
+/// The crates that the broker assembles, apart from Raft and storage.
+#[rustfmt::skip]
+const PARTS: [&str; 15] = [
+    "core", "activity", "causes", "keys", "mirrors", "preview", "queues", "registry", "tiering",
+    "listener", "amqp", "console", "grpc", "kafka", "sqs",
+];
+
 /// Installs the global logger, which writes to stderr, and calls [`report_panics`]. Returns a handle
 /// that changes the log filter.
 ///
@@ -81,13 +88,13 @@ fn parse(filter: &str) -> Result<EnvFilter, String> {
              list such as info,tidelog_raft=trace"
         ));
     }
-    // To operators the broker is one component, so apply `tidelog_broker=LEVEL` to the
-    // `tidelog_core` crate as well.
+    // To operators the broker is one component, so apply `tidelog_broker=LEVEL` to its parts too.
     let levels = filter.split(',').filter_map(|part| part.strip_prefix("tidelog_broker="));
-    let core: String = levels.map(|level| format!("tidelog_core={level},")).collect();
+    let parts = levels.flat_map(|level| PARTS.map(|part| format!("tidelog_{part}={level},")));
+    let parts = String::from_iter(parts);
     // Drop the defaults for modules of a named library, because the most specific directive wins.
     let quiet = Vec::from_iter(QUIET.split(',').filter(|it| !names_parent(filter, it))).join(",");
-    EnvFilter::try_new(format!("{quiet},{core}{filter}"))
+    EnvFilter::try_new(format!("{quiet},{parts}{filter}"))
         .map_err(|err| format!("log filter {filter:?} is not allowed: {err}"))
 }
 
@@ -108,6 +115,20 @@ mod tests {
         }
         for filter in ["", "loud", "info,x=loud"] {
             assert!(parse(filter).is_err(), "{filter}");
+        }
+    }
+
+    #[test]
+    fn the_level_of_the_broker_applies_to_every_feature_and_listener() {
+        let filter = parse("info,tidelog_broker=debug").unwrap().to_string();
+        let targets =
+            Vec::from_iter(filter.split(',').filter_map(|part| part.strip_suffix("=debug")));
+        for layer in ["../features", "../listeners"] {
+            let folders = std::fs::read_dir(layer).unwrap().map(|entry| entry.unwrap().path());
+            for folder in folders.filter(|path| path.is_dir()) {
+                let name = format!("tidelog_{}", folder.file_name().unwrap().display());
+                assert!(targets.iter().any(|target| name.starts_with(target)), "{name}");
+            }
         }
     }
 

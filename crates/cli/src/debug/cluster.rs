@@ -17,7 +17,7 @@ use tidelog_terminal::{Failure, Globals, Login, Target, TlsOptions};
 use tidelog_tls::{ClientTls, KeyFiles};
 use tokio::net::lookup_host;
 
-use super::bundle::Bundle;
+use crate::debug::contents::Bundle;
 
 /// The timeout for fetching a broker's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,7 +9,7 @@ use tidelog_log::dump;
 use tidelog_terminal::output::{json, json_list};
 use tidelog_terminal::{Failure, chain};
 
-use super::bundle::Bundle;
+use crate::debug::contents::Bundle;
 
 /// The broker's identity file, which contains no secrets.
 const IDENTITY: &str = "node.toml";

@@ -3,6 +3,7 @@
 mod archive;
 mod bundle;
 mod cluster;
+mod contents;
 mod data;
 
 use std::process::ExitCode;

@@ -5,9 +5,7 @@ mod groups;
 
 use clap::{Command, CommandFactory};
 
-#[cfg(test)]
 pub use self::examples::HEADING as EXAMPLES_HEADING;
-#[cfg(test)]
 pub use self::groups::GROUPS;
 use crate::args::Cli;
 

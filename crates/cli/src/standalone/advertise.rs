@@ -11,7 +11,16 @@ use tidelog_terminal::Failure;
 use tidelog_terminal::certificates::is_loopback;
 use tidelog_text::{Endpoint, HostPort, read_text};
 
-use super::settings::LISTENERS;
+/// The listeners for clients, with their default ports.
+pub(super) const LISTENERS: [(Endpoint, u16); 7] = [
+    (Endpoint::Client, 7071),
+    (Endpoint::Kafka, 9092),
+    (Endpoint::Amqp, 5672),
+    (Endpoint::Sqs, 9324),
+    (Endpoint::Registry, 8081),
+    (Endpoint::Console, 8080),
+    (Endpoint::Http, 8071),
+];
 
 const FILE_TIMEOUT: Duration = Duration::from_secs(60);
 const FILE_POLL_INTERVAL: Duration = Duration::from_millis(20);

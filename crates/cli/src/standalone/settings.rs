@@ -14,21 +14,10 @@ use tidelog_terminal::{Failure, Globals};
 use tidelog_text::{Endpoint, HostPort};
 
 use super::addresses::Addresses;
-use super::advertise::Advertised;
+use super::advertise::{Advertised, LISTENERS};
 use super::args::StandaloneArgs;
 use super::data_dir;
 use crate::cgroup;
-
-/// The listeners for clients, with their default ports.
-pub(super) const LISTENERS: [(Endpoint, u16); 7] = [
-    (Endpoint::Client, 7071),
-    (Endpoint::Kafka, 9092),
-    (Endpoint::Amqp, 5672),
-    (Endpoint::Sqs, 9324),
-    (Endpoint::Registry, 8081),
-    (Endpoint::Console, 8080),
-    (Endpoint::Http, 8071),
-];
 
 /// The defaults that differ from those of `tidelog server`.
 const DEFAULTS: [(&str, &str); 7] = [

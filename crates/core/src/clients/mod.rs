@@ -59,8 +59,20 @@ pub(crate) struct Connection {
 /// A member of a consumer group, or a worker of a queue.
 #[derive(Clone, Copy, Debug)]
 pub enum Consumer<'a> {
-    Member { group: &'a str, id: &'a str },
-    Worker { queue: &'a str, namespace: &'a str },
+    /// A member of a consumer group.
+    Member {
+        /// The group's id.
+        group: &'a str,
+        /// The member's id.
+        id: &'a str,
+    },
+    /// A worker of a queue.
+    Worker {
+        /// The queue's name.
+        queue: &'a str,
+        /// The queue's namespace.
+        namespace: &'a str,
+    },
 }
 
 impl Clients {

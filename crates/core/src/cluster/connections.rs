@@ -62,6 +62,7 @@ struct Links {
 }
 
 impl Peers {
+    /// Creates a pool without connections.
     pub fn new(connector: Arc<dyn Connector>) -> Self {
         Self { connector, headers: MetadataMap::new(), links: Mutex::default() }
     }

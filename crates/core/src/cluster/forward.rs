@@ -54,7 +54,7 @@ pub enum ForwardError {
 impl ForwardError {
     /// Returns the error that the other broker responded with. If it did not respond, calls
     /// `unreachable` with the reason to build an error.
-    pub(crate) fn or_else(self, unreachable: impl FnOnce(String) -> Error) -> Error {
+    pub fn or_else(self, unreachable: impl FnOnce(String) -> Error) -> Error {
         match self {
             Self::Rejected(error) => error,
             Self::NotSent(reason) => unreachable(reason).with_maybe_written(false),
@@ -65,7 +65,7 @@ impl ForwardError {
 
 impl Cluster {
     /// Sends `request` to the internal listener of broker `to`.
-    pub(crate) async fn forward<R: Rpc>(
+    pub async fn forward<R: Rpc>(
         &self,
         to: BrokerId,
         request: &R,

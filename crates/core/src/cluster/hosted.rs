@@ -21,13 +21,17 @@ use crate::{Limit, Pool};
 /// One replica.
 #[derive(Debug)]
 pub struct Replica {
+    /// The replica's Raft group.
     pub group: RaftGroupId,
+    /// The name of its topic.
     pub topic: TopicName,
-    pub(crate) state: ReplicaState,
+    /// Whether the replica is open, and its handle if so.
+    pub state: ReplicaState,
     /// This partition's memory budget for produced batches that are waiting for an ack.
     pub(crate) share: Pool,
     /// The produce rate limiter, if a limit is configured.
     pub(crate) throttle: Option<Throttle>,
+    /// The bytes that clients have produced and fetched here.
     pub traffic: Traffic,
     /// The disk read throttle that all `FetchRecords` calls on this replica share. Each call opens
     /// a new reader, so the throttle's state must be kept here between calls.
@@ -218,6 +222,7 @@ impl Hosted {
         }
     }
 
+    /// This broker's replica of a Raft group, if it has one.
     pub fn find(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
         self.replicas.read_locked().get(&group).cloned()
     }
@@ -240,6 +245,7 @@ impl Hosted {
         added.into_iter().filter_map(|group| self.find(group)).collect()
     }
 
+    /// This broker's replicas of a topic.
     pub fn of_topic(&self, topic: TopicId) -> Vec<Arc<Replica>> {
         let groups = RaftGroupId::new(topic, PartitionId(0))
             ..=RaftGroupId::new(topic, PartitionId(u32::MAX));
@@ -250,6 +256,7 @@ impl Hosted {
         self.replicas.write_locked().remove(&group);
     }
 
+    /// All of this broker's replicas.
     pub fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas.read_locked().values().cloned().collect()
     }

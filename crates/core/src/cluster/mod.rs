@@ -73,16 +73,23 @@ pub(crate) enum Phase {
 /// The cluster as this broker sees it.
 #[derive(Debug)]
 pub struct Cluster {
+    /// This broker, in its current incarnation.
     pub me: NodeId,
+    /// The cluster's id.
     pub id: String,
     /// The addresses that this broker advertises. The metadata has older ones until it has registered.
     pub(crate) addresses: Vec<Address>,
+    /// The Raft node.
     pub node: Node,
+    /// Reports the limits that the broker reaches.
     pub limits: Arc<LimitLog>,
-    pub(crate) metadata: Opaque<Metadata>,
+    /// This broker's replica of the metadata.
+    pub metadata: Opaque<Metadata>,
     pub(crate) view: Opaque<View>,
+    /// The replicas on this broker.
     pub hosted: Opaque<Hosted>,
     pub(crate) peers: Opaque<Peers>,
+    /// The producer ids that this broker may hand out.
     pub producer_ids: Opaque<ProducerIds>,
     /// Notified when a replica that was taken offline for repair (quarantined) should be reopened.
     pub(crate) reopen: Notify,
@@ -91,8 +98,7 @@ pub struct Cluster {
     /// The result of the balancer's last review. `None` unless this broker is the controller.
     pub(crate) balancer: Opaque<watch::Sender<Option<Arc<balancer_report::Report>>>>,
     /// For each copy that this broker has led: the offset below which its source has confirmed a policy.
-    pub cleanable:
-        std::sync::Mutex<BTreeMap<RaftGroupId, (Offset, Option<CompactionPolicy>)>>,
+    pub cleanable: std::sync::Mutex<BTreeMap<RaftGroupId, (Offset, Option<CompactionPolicy>)>>,
     /// The replicas of deleted topics that a mirror still reads.
     pub seeds: std::sync::Mutex<BTreeMap<RaftGroupId, Arc<hosted::Replica>>>,
     /// When this broker noticed that each unreachable broker was down.
@@ -256,12 +262,7 @@ impl Cluster {
     }
 
     /// Looks up a partition's Raft group in the local metadata.
-    pub fn find(
-        &self,
-        topic: &str,
-        partition: u32,
-        topic_id: &str,
-    ) -> Result<RaftGroupId, Error> {
+    pub fn find(&self, topic: &str, partition: u32, topic_id: &str) -> Result<RaftGroupId, Error> {
         let machine = self.machine.borrow();
         let found = machine.topic_by_name(topic).ok_or_else(|| unknown_topic(topic))?;
         if found.id.is_internal() {
@@ -385,6 +386,7 @@ impl Cluster {
     }
 }
 
+/// The error for a topic that does not exist.
 pub fn unknown_topic(topic: &str) -> Error {
     // Truncate the name: it comes from a client and can be megabytes long.
     let shown: String = topic.chars().take(tidelog_types::TOPIC_NAME_BYTES_MAX).collect();

@@ -30,11 +30,7 @@ const TO_CONTROLLER: Policy<'static> = Policy {
 
 impl Cluster {
     /// Proposes a command to the controller and waits until its effect is visible on this broker.
-    pub async fn propose(
-        &self,
-        command: &Command,
-        deadline: Instant,
-    ) -> Result<Outcome, Error> {
+    pub async fn propose(&self, command: &Command, deadline: Instant) -> Result<Outcome, Error> {
         let request = CommandRequest { command: command.encode().into(), forward: false };
         let response = self.ask_controller(&request, deadline).await?;
         let reply = decode_reply(&response.reply)
@@ -95,7 +91,7 @@ impl Cluster {
 
     /// Like [`Cluster::catch_up`], but waits only for the in-memory metadata, and not for its copy
     /// on disk (the view), which a full disk can block.
-    pub(crate) async fn catch_up_in_memory(&self, deadline: Instant) -> Result<(), Error> {
+    pub async fn catch_up_in_memory(&self, deadline: Instant) -> Result<(), Error> {
         let read_index = self.read_index(deadline).await?;
         let timed_out =
             || Error::new(ErrorCode::RequestTimedOut, "timed out refreshing the metadata");

@@ -36,8 +36,10 @@ pub enum Repeat {
 }
 
 /// How one kind of call is retried.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("Policy {{ .. }}")]
 pub struct Policy<'a> {
+    /// When the call may be sent again.
     pub repeat: Repeat,
     /// The timeout of one forwarded attempt, so that a frozen leader cannot use up the whole
     /// deadline. Without one, an attempt lasts until the deadline.
@@ -49,10 +51,12 @@ pub struct Policy<'a> {
 }
 
 /// One call to the leader of a Raft group.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("LeaderCall {{ group: {group:?}, .. }}")]
 pub struct LeaderCall<'a> {
     pub(crate) cluster: &'a Cluster,
-    pub(crate) group: RaftGroupId,
+    /// The Raft group whose leader is called.
+    pub group: RaftGroupId,
     policy: Policy<'a>,
     pub(crate) deadline: Instant,
     hold: Duration,
@@ -61,6 +65,8 @@ pub struct LeaderCall<'a> {
 }
 
 /// One attempt of a [`LeaderCall`].
+#[derive(derive_more::Debug)]
+#[debug("Attempt {{ .. }}")]
 pub struct Attempt<'a> {
     /// The leader, if it is another broker. Otherwise the attempt is local, and must fail unless this
     /// broker leads.
@@ -70,6 +76,8 @@ pub struct Attempt<'a> {
 }
 
 /// The broker that an attempt goes to.
+#[derive(derive_more::Debug)]
+#[debug("Remote {{ .. }}")]
 pub struct Remote<'a> {
     call: LeaderCall<'a>,
     broker: BrokerId,
@@ -103,7 +111,7 @@ impl<'a> LeaderCall<'a> {
     }
 
     /// Extends each attempt by the time for which the leader may hold the call, as in a long poll.
-    pub(crate) const fn held_for(self, hold: Duration) -> Self {
+    pub const fn held_for(self, hold: Duration) -> Self {
         Self { hold, ..self }
     }
 

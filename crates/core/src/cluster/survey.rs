@@ -14,7 +14,7 @@ use super::forward::{ForwardError, Rpc};
 #[derive(Debug)]
 pub struct Replies<T> {
     pub responses: BTreeMap<BrokerId, T>,
-    pub(crate) silent: BTreeMap<BrokerId, ForwardError>,
+    pub silent: BTreeMap<BrokerId, ForwardError>,
 }
 
 impl<T> Replies<T> {

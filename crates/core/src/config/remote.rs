@@ -68,16 +68,16 @@ impl Default for RemoteConfig {
 
 impl RemoteConfig {
     /// The size of the largest uploaded object: the target size, plus one record batch.
-    pub(crate) const OBJECT_BYTES_MAX: u64 =
+    pub const OBJECT_BYTES_MAX: u64 =
         tidelog_remote::OBJECT_BYTES + tidelog_types::batch::BATCH_BYTES_MAX as u64;
 
     /// The store, if one is configured.
-    pub(crate) fn cloud(&self) -> Option<CloudConfig> {
+    pub fn cloud(&self) -> Option<CloudConfig> {
         self.url.clone().map(|url| self.cloud_at(url))
     }
 
     /// The store that a rehearsal only reads, if one is configured.
-    pub(crate) fn rehearsed_cloud(&self) -> Option<CloudConfig> {
+    pub fn rehearsed_cloud(&self) -> Option<CloudConfig> {
         self.rehearsal_url.clone().map(|url| self.cloud_at(url))
     }
 

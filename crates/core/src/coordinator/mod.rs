@@ -31,8 +31,10 @@ pub(crate) use resolve::{check_pattern, resolve};
 #[derive(Clone, Debug)]
 pub struct LocalCoordinator {
     pub(crate) cluster: Arc<Cluster>,
+    /// Its replica on this broker.
     pub coordinator: Coordinator,
-    pub(crate) leadership: Leadership,
+    /// This broker's leadership of it.
+    pub leadership: Leadership,
 }
 
 impl LocalCoordinator {
@@ -92,7 +94,7 @@ impl Cluster {
     }
 
     /// All coordinators that this broker leads.
-    pub(crate) fn led_coordinators(self: &Arc<Self>) -> Vec<LocalCoordinator> {
+    pub fn led_coordinators(self: &Arc<Self>) -> Vec<LocalCoordinator> {
         coordinator_ids(&self.machine()).filter_map(|id| self.led_coordinator(id)).collect()
     }
 }

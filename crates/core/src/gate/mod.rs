@@ -44,6 +44,7 @@ pub type Decided<T> = Vec<Result<T, Error>>;
 
 /// A feature's request to a gate.
 pub trait Request: Debug + Send + Sync + Sized + 'static {
+    /// The result of one request.
     type Response: Clone + Debug + Send;
 
     /// The waiting requests that share the next batch: the first, and any number that follow it.

@@ -16,8 +16,11 @@ use crate::partition::{self, Need, Writer, fresh_view, serving, wait_until_reada
 use crate::{Core, Error, limits};
 
 /// Exclusive use of a partition's gate, for one batch.
+#[derive(derive_more::Debug)]
+#[debug("Turn {{ .. }}")]
 pub struct Turn<'a> {
     gate: &'a mut Gate,
+    /// The partition's replica on this broker.
     pub partition: Partition,
     /// The log that the decisions are made for.
     pub progress: Progress,
@@ -49,10 +52,12 @@ impl<'a> Turn<'a> {
         self.gate.confirmed = Some(self.term);
     }
 
+    /// The broker.
     pub const fn core(&self) -> &Arc<Core> {
         &self.gate.core
     }
 
+    /// The broker's cluster.
     pub const fn cluster(&self) -> &Arc<Cluster> {
         &self.gate.cluster
     }
@@ -62,11 +67,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Finds the ids that were appended at `since` or later. This never waits for a transaction.
-    pub async fn find_ids(
-        &mut self,
-        ids: Vec<Bytes>,
-        since: Timestamp,
-    ) -> Result<Found, Error> {
+    pub async fn find_ids(&mut self, ids: Vec<Bytes>, since: Timestamp) -> Result<Found, Error> {
         wait_until_readable(&self.partition, self.end()).await?;
         let indexed = index::indexable_end(self.cluster(), &self.partition).min(self.end());
         Ok(self.look_up(ids, since, indexed, |_| Ok(())).await?.0)

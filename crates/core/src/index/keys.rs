@@ -21,6 +21,7 @@ const KEY_BYTES_MAX: usize = PREFIX_BYTES_MAX + SHA256_OUTPUT_LEN;
 pub struct IndexKey(pub Vec<u8>);
 
 impl IndexKey {
+    /// The stored form of `key`.
     pub fn of(key: &[u8]) -> Self {
         Self(match key.len() <= KEY_BYTES_MAX {
             true => key.to_vec(),
@@ -32,11 +33,15 @@ impl IndexKey {
 /// What the index knows about a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyRow {
+    /// The record's offset.
     pub offset: Offset,
+    /// The key's version after this record.
     pub version: u64,
+    /// The record's time.
     pub time: Timestamp,
     /// The memory that the record takes in a response.
     pub bytes: u32,
+    /// Whether the record deletes the key.
     pub is_tombstone: bool,
 }
 

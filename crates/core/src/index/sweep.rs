@@ -27,6 +27,7 @@ pub struct Removed {
 }
 
 impl Removed {
+    /// What a log with this progress has removed.
     pub const fn of(progress: &Progress) -> Self {
         Self {
             log_start: progress.log_start,

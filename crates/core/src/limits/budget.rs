@@ -107,6 +107,7 @@ impl Reservation {
         Self { budget: Arc::clone(&self.budget), bytes: 0, owner: self.owner.clone() }
     }
 
+    /// The reserved bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

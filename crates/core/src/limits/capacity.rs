@@ -29,7 +29,7 @@ macro_rules! limits {
             }
 
             /// How the clients share it.
-            pub(crate) const fn sharing(self) -> Sharing {
+            pub const fn sharing(self) -> Sharing {
                 match self {
                     $(Self::$variant => $sharing,)*
                 }

@@ -40,7 +40,7 @@ pub fn decompressed_bytes(config: &Config) -> u64 {
 }
 
 /// The most bytes that the batches which are being decompressed may grow to, in total.
-pub(crate) fn decompression_budget(config: &Config) -> usize {
+pub fn decompression_budget(config: &Config) -> usize {
     DECOMPRESSIONS_MAX * DECOMPRESSED_BYTES_MAX + validations_max(config) * SMALL_BATCH_BYTES_MAX
 }
 
@@ -71,7 +71,7 @@ pub const COMPACT_BYTES: u64 = 3 * COMPACT_DECOMPRESS_BYTES_MAX as u64;
 
 /// What a subscription takes from `limits.client_bytes`: the small reads that it may still make when
 /// the subscriptions' own budget is exhausted.
-pub(crate) const SUBSCRIPTION_BYTES: usize =
+pub const SUBSCRIPTION_BYTES: usize =
     FETCH_COPIES as usize * SUBSCRIPTION_CHUNKS_MAX * SUBSCRIBE_CHUNK_BYTES_MIN;
 
 /// The maximum memory use of a broker with these settings, in bytes, if topics keep the default

@@ -19,11 +19,12 @@ pub use tidelog_types::batch::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 pub use backoff::Backoff;
 pub use capacity::Limit;
 pub use log::LimitLog;
+pub(crate) use memory::client_bytes;
 pub use memory::{
     MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
     open_files_max, total_memory_bytes_max, validations_max,
 };
-pub(crate) use memory::{SUBSCRIPTION_BYTES, client_bytes, decompression_budget};
+pub use memory::{SUBSCRIPTION_BYTES, decompression_budget};
 
 /// The largest gRPC request or response in bytes: one batch plus its envelope.
 pub const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);

@@ -22,11 +22,8 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    pub fn new(
-        plain: Arc<dyn Connector>,
-        tls: Option<ClientTls>,
-        timeout: Duration,
-    ) -> Self {
+    /// Creates a dialer, whose connections use TLS if `tls` is set.
+    pub fn new(plain: Arc<dyn Connector>, tls: Option<ClientTls>, timeout: Duration) -> Self {
         Self { plain, tls: tls.map(Arc::new), timeout, remedy: None }
     }
 

@@ -29,6 +29,7 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
+    /// Creates a client that refuses responses of more than `body_bytes_max` bytes.
     pub const fn new(dialer: Dialer, authority: Authority, body_bytes_max: usize) -> Self {
         Self { dialer, authority, body_bytes_max, sender: None }
     }

@@ -62,7 +62,12 @@ pub(crate) struct Reserved {
 #[derive(Clone, Copy, Debug)]
 pub enum Writer {
     /// A producer. A broker may have built the batch for it, or forwarded it.
-    Producer { is_broker: bool, is_transactional: bool },
+    Producer {
+        /// Whether a broker has built the batch.
+        is_broker: bool,
+        /// Whether the batch belongs to a transaction.
+        is_transactional: bool,
+    },
     /// Conditional appends, which alone may write to a topic with versions. They may name the offset
     /// at which the batch must start.
     Conditional(Option<Offset>),
@@ -97,6 +102,7 @@ impl Reserved {
                 (base_offset, true, false)
             }
             Writer::Mirror(_) => {
+                // A mirror must store each batch as its source did, so the topic's limits don't apply.
                 topic_rules.batch_bytes_max = limits::BATCH_BYTES_MAX;
                 topic_rules.log_bytes_max = None;
                 topic_rules.codec = None;
@@ -115,6 +121,7 @@ impl Reserved {
         }
         let mut rules = rules(core, topic_rules);
         rules.is_transactional = is_transactional;
+        // Only a broker may mark a batch as its own. The mark lets a dead letter exceed the size limit.
         if is_broker && BatchView::new(&batch).is_ok_and(|view| view.is_vouched()) {
             allow_dead_letters(&mut rules);
         }
@@ -136,6 +143,7 @@ impl Reserved {
                 core.limits.refuse(limit)
             })
         };
+        // The partition's share comes first, so that one stalled partition cannot take the whole budget.
         let memory = (
             reserve(&replica.share, Limit::PartitionBytes)?,
             reserve(&core.in_flight, Limit::InFlightBytes)?,
@@ -184,6 +192,7 @@ impl Reserved {
             rules.decompressed_bytes_max = INLINE_RECOMPRESSED_BYTES_MAX;
         }
         match batch::validate_each(self.batch.clone(), &rules, limits::RECORD_ERRORS_MAX) {
+            // The batch exceeds only the lower limit of this thread, so a compute thread must decide.
             Err(Invalid { error: BatchError::TooLarge { .. }, .. }) if is_compressed => None,
             validated => Some(validated.map_err(AppendError::from)),
         }

@@ -16,6 +16,7 @@ use crate::{Core, Limit, limits};
 /// The retry delay suggested to the producer when the leader is briefly unable to append.
 const LEADER_BUSY: Duration = Duration::from_millis(10);
 
+/// The error for a batch that cannot be accepted.
 pub fn invalid_batch(err: BatchError) -> Error {
     Error::new(err.error_code(), err.to_string())
 }

@@ -20,6 +20,7 @@ pub fn text_header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     std::str::from_utf8(header(record, name)?).ok()
 }
 
+/// A header's value as a number, or `None` if it is missing or malformed.
 pub fn number_header<T: FromStr>(record: &Record, name: &str) -> Option<T> {
     text_header(record, name)?.parse().ok()
 }
@@ -30,6 +31,7 @@ pub fn set_header(record: &mut Record, name: &str, value: impl Into<Bytes>) {
     record.headers.push(RecordHeader { name: name.to_owned(), value: Some(value.into()) });
 }
 
+/// Removes every header of this name.
 pub fn remove_header(record: &mut Record, name: &str) {
     record.headers.retain(|header| header.name != name);
 }

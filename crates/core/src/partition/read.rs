@@ -38,6 +38,7 @@ pub struct Batches {
 }
 
 impl LogReader {
+    /// Creates a reader of a replica on this broker.
     pub fn new(partition: Partition, isolation: Isolation) -> Self {
         Self { partition, pause: ReadPause::default(), isolation, stable: Offset::ZERO }
     }

@@ -35,6 +35,7 @@ pub struct RecordError {
 }
 
 impl AppendError {
+    /// Creates the error for a batch, with the records that caused it.
     pub fn new(error: Error, records: Vec<RecordError>) -> Self {
         Self { error, records: records.into(), details: None }
     }

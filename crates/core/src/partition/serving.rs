@@ -27,12 +27,14 @@ pub enum Need {
 /// An open replica that meets a [`Need`].
 #[derive(Debug)]
 pub struct Serving {
+    /// The replica that serves the call.
     pub replica: Arc<Replica>,
     /// The replica's term when it was chosen.
     pub term: Term,
 }
 
 impl Serving {
+    /// The replica's partition.
     pub fn partition(&self) -> &Partition {
         self.replica.partition().expect("only an open partition serves")
     }

@@ -7,15 +7,20 @@ use crate::{Error, GaugeGuard, Limit, Reservation, Session, limits};
 /// A class of calls that share a concurrency limit.
 #[derive(Clone, Copy, Debug)]
 pub enum Class {
+    /// Administration.
     Admin,
     /// Calls that verify the checksums of a replica. Such a call can take days, so it does not
     /// count against the limit of admin calls.
     Scrub,
+    /// The calls of consumer groups and transactions.
     Group,
+    /// A subscription's stream.
     Subscription,
     /// Calls that convert between records and batches, and so may decompress a batch.
     Records,
+    /// A fetch stream.
     Reader,
+    /// Conditional appends and reads by key.
     Keys,
     /// The `Keys` calls that wait for a consumer group, which may have stopped.
     GroupWait,

@@ -22,9 +22,13 @@ pub struct Action<'a> {
 /// The caller that a decision is about.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
+    /// The user, as in `User:ada`.
     pub principal: &'a str,
+    /// The groups that the user's identity provider names.
     pub groups: &'a [String],
+    /// The client's address, if it is known.
     pub host: Option<IpAddr>,
+    /// Whether the configuration makes the user an administrator.
     pub is_admin: bool,
 }
 
@@ -42,6 +46,7 @@ pub enum Decision<'a> {
 }
 
 impl Decision<'_> {
+    /// Whether the action may proceed.
     pub fn is_allowed(self) -> bool {
         match self {
             Self::Admin => true,
@@ -86,6 +91,7 @@ pub fn decide<'a>(acls: &'a AclTable, subject: Subject<'_>, action: Action<'_>) 
 }
 
 impl<'a> Action<'a> {
+    /// The action that ACLs see for an operation on a resource.
     pub fn new(operation: Operation, resource: Resource<'a>) -> Self {
         let operation = operation.in_acls(resource);
         let (resource_type, name) = match resource {

@@ -113,11 +113,7 @@ impl Session {
 
     /// Waits until the caller is within the rate `key`. Fails at once if that would take beyond
     /// `deadline`.
-    pub async fn wait_for_quota(
-        &self,
-        key: QuotaKey,
-        deadline: Instant,
-    ) -> Result<(), Error> {
+    pub async fn wait_for_quota(&self, key: QuotaKey, deadline: Instant) -> Result<(), Error> {
         loop {
             match self.add_usage(key, 0.0) {
                 Duration::ZERO => return Ok(()),

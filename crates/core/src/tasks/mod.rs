@@ -41,6 +41,8 @@ pub trait Handle: Clone + Send + 'static {
 
 impl Handle for () {}
 
+impl<T: Send + Sync + 'static> Handle for Arc<T> {}
+
 #[derive(Debug)]
 struct Task<H> {
     handle: H,
@@ -49,11 +51,7 @@ struct Task<H> {
 
 impl<K: Key, H: Handle> Tasks<K, H> {
     /// Returns the handle of the task for `key`, and calls `start` if there is no such task.
-    pub fn get_or_spawn(
-        &self,
-        key: &K,
-        start: impl FnOnce() -> (H, BoxFuture<'static, ()>),
-    ) -> H {
+    pub fn get_or_spawn(&self, key: &K, start: impl FnOnce() -> (H, BoxFuture<'static, ()>)) -> H {
         let mut tasks = self.0.locked();
         if let Some(task) = tasks.get(key).filter(|task| !task.handle.is_closed()) {
             return task.handle.clone();
@@ -81,7 +79,7 @@ impl<K: Key, H: Handle> Tasks<K, H> {
     }
 
     /// Whether a task is running for `key`.
-    pub(crate) fn contains(&self, key: &K) -> bool {
+    pub fn contains(&self, key: &K) -> bool {
         self.0.locked().contains_key(key)
     }
 

@@ -227,7 +227,7 @@ impl TopicChanges<'_> {
         name: &str,
     ) -> Result<&'m Topic, Error> {
         if self.dialect == Dialect::Native {
-            // This names an internal topic as such.
+            // For an internal topic, report "is internal" instead of "unknown topic".
             cluster.find(name, 0, "")?;
         }
         find_topic(machine, name)

@@ -8,7 +8,7 @@ use tidelog_types::Timestamp;
 use tokio::time::Instant;
 
 use crate::SAMPLE_INTERVAL;
-use crate::trends::{RATES_MAX, Trends};
+use crate::trends::{RATES_MAX, Trends, push_bounded};
 
 const SAMPLES_MAX: usize = (3_600 / SAMPLE_INTERVAL.as_secs()) as usize;
 
@@ -241,13 +241,6 @@ impl History {
         });
         self.groups.values().flat_map(BTreeMap::values).filter_map(|lag| lag.records.back()).sum()
     }
-}
-
-pub(crate) fn push_bounded<T>(items: &mut VecDeque<T>, item: T, count_max: usize) {
-    if items.len() == count_max {
-        items.pop_front();
-    }
-    items.push_back(item);
 }
 
 /// Interpolates a quantile of `total` durations within cumulative buckets, as Prometheus does.

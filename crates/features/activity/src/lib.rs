@@ -3,6 +3,11 @@
 //! A broker with a console asks every broker for a `report` of its counters, and keeps the
 //! differences in a `history`. The other brokers keep nothing, so a cluster without a console pays
 //! nothing. The history is in memory, and starts again when its broker does.
+//!
+//! # Invariants
+//!
+//! - The history has a fixed size, and no decision depends on it.
+//! - A caller sees a topic or a consumer group only if it may describe it.
 
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::SAMPLE_INTERVAL;
-use crate::history::push_bounded;
 
 /// A cluster can have thousands of topics, so each keeps only 15 minutes, in 1.4 KiB.
 pub(crate) const RATES_MAX: usize = (900 / SAMPLE_INTERVAL.as_secs()) as usize;
@@ -31,6 +30,13 @@ impl<K: Clone + Ord> Trends<K> {
         let known = self.0.get(key).into_iter().flatten().rev();
         known.map(|pair| pair.map(f64::from)).chain(std::iter::repeat([0.0; 2]))
     }
+}
+
+pub(crate) fn push_bounded<T>(items: &mut VecDeque<T>, item: T, count_max: usize) {
+    if items.len() == count_max {
+        items.pop_front();
+    }
+    items.push_back(item);
 }
 
 #[cfg(test)]

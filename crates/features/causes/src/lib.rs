@@ -3,6 +3,10 @@
 //! The trace follows the positions in `tidelog-cause` headers upwards with direct reads. It then
 //! scans a span of time in all topics that the caller may read (`search`), keeps the events that can
 //! belong to the same flow (`node`), and links them (`tree`).
+//!
+//! # Invariants
+//!
+//! - A trace shows only records that the caller may read, and it writes nothing.
 
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]

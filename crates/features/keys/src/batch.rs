@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use tidelog_core::features::Internals;
 use bytes::Bytes;
 use tidelog_core::cluster::unknown_topic;
 use tidelog_core::gate::{self, Decided, Turn};
@@ -17,7 +16,9 @@ use tidelog_types::batch::Codec;
 use tidelog_types::key::Token;
 use tidelog_types::{Offset, RaftGroupId, canary, queue};
 
-use crate::decision::{Accepted, KeyState, Pending, RECORD_COUNT, batch_bytes, end_condition, keys};
+use crate::decision::{
+    Accepted, KeyState, Pending, RECORD_COUNT, batch_bytes, end_condition, keys,
+};
 use crate::view::View;
 
 /// The size above which no further append joins a batch. A read by key loads the whole batch.

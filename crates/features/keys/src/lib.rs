@@ -26,6 +26,8 @@
 //! - A conflict reports a state that was current at some time during the call.
 //! - Within the deduplication window, an id is written at most once.
 //! - A read that names no partition fails rather than ignore a newer record in another partition.
+//! - A read by key trusts one partition only if the metadata confirms that the topic has no misplaced key.
+//! - The index holds only committed records, and can always be rebuilt from the log.
 
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]

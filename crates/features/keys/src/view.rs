@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use tidelog_core::features::Internals;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::gate::Turn;
 use tidelog_core::index::{self, IndexKey, KeyRow, Removed, Rows};
 use tidelog_core::partition::headers::header;
-use tidelog_core::partition::{self, batch_at, complete_from, invalid_batch, record_to_proto, wait_until_readable};
+use tidelog_core::partition::{
+    self, batch_at, complete_from, invalid_batch, record_to_proto, wait_until_readable,
+};
 use tidelog_core::{Core, Error};
 use tidelog_proto::v1::KeyRecord;
 use tidelog_raft::{Partition, Progress};

@@ -18,17 +18,20 @@ use tidelog_core::partition::partition_of;
 use tidelog_core::request::at_most;
 use tidelog_core::{Error, Reservation, Session, limits};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{FetchRecordsRequest, FetchedRecord, KeyGetRequest, KeyRecord, KeyScanRequest, KeyWatchRequest, KeyWatchResponse, OffsetSpec};
+use tidelog_proto::v1::{
+    FetchRecordsRequest, FetchedRecord, KeyGetRequest, KeyRecord, KeyScanRequest, KeyWatchRequest,
+    KeyWatchResponse, OffsetSpec,
+};
 use tidelog_types::key::{Token, VERSION, version_in};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::service::KeyCalls;
 use crate::locate::{is_tombstone, key_of, needs_all_partitions};
 use crate::read::CONCURRENCY;
 use crate::route::Call;
+use crate::service::KeyCalls;
 use crate::{freshness, scan};
 
 /// How long a fetch waits for a change.

@@ -1,10 +1,9 @@
 //! Changes a mirror's [`Ledger`] in the metadata.
 
-use tidelog_core::Error;
-use tidelog_core::cluster::Cluster;
-use tidelog_metadata::{Ledger, MirrorChange, Section};
-
-use crate::link::change;
+use tidelog_core::cluster::{Cluster, rejected};
+use tidelog_core::{Error, limits};
+use tidelog_metadata::{Command, Ledger, MirrorChange, Section};
+use tokio::time::Instant;
 
 /// The size at which a command takes no more entries.
 const COMMAND_BYTES: usize = 512 << 10;
@@ -53,4 +52,22 @@ pub(crate) fn removed(
 
 pub(crate) fn to_json(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).expect("all keys are text or numbers")
+}
+
+pub(crate) async fn change(
+    cluster: &Cluster,
+    name: &str,
+    change: MirrorChange,
+) -> Result<(), Error> {
+    propose(cluster, &Command::ChangeMirror { name: name.to_owned(), change }).await
+}
+
+/// Previews a command first, because the metadata log stores rejected commands too.
+pub(crate) async fn propose(cluster: &Cluster, command: &Command) -> Result<(), Error> {
+    cluster.machine().permits(command).map_err(rejected)?;
+    cluster
+        .machine()
+        .dry_run(command, cluster.node.now())
+        .map_err(|rejection| cluster.rejected(rejection))?;
+    cluster.propose(command, Instant::now() + limits::ADMIN_TIMEOUT_DEFAULT).await.map(drop)
 }

@@ -83,7 +83,8 @@ pub struct MirrorRuntime {
 }
 
 impl MirrorRuntime {
-    pub(crate) fn new(config: &MirrorConfig) -> Self {
+    /// Creates the state of a broker that runs no mirror yet.
+    pub fn new(config: &MirrorConfig) -> Self {
         Self {
             sources: Mutex::default(),
             observations: Mutex::default(),

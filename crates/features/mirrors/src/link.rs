@@ -5,18 +5,17 @@ use std::sync::Arc;
 
 use tidelog_core::cluster::{Cluster, rejected};
 use tidelog_core::features::Internals;
-use tidelog_core::{Core, Error, limits};
+use tidelog_core::{Core, Error};
 use tidelog_kafka_wire::Call;
 use tidelog_metadata::{
-    Command, Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section,
+    Ledger, Machine, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section,
 };
 use tidelog_proto::v1::{ExportToMirrorRequest, ExportToMirrorResponse};
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicId};
-use tokio::time::Instant;
 
 use crate::MirrorRuntime;
-use crate::ledger::{self, Entries};
+use crate::ledger::{self, Entries, change};
 use crate::source::{Bound, Layout, Source, failed, list_offsets};
 
 /// A mirror's settings and its source's file, as they were when the link was opened.
@@ -177,22 +176,4 @@ impl Link {
 
 pub(crate) fn find<'a>(machine: &'a Machine, name: &str) -> Result<&'a Mirror, Error> {
     machine.mirrors().all().get(name).ok_or_else(|| rejected(MirrorTables::unknown(name)))
-}
-
-pub(crate) async fn change(
-    cluster: &Cluster,
-    name: &str,
-    change: MirrorChange,
-) -> Result<(), Error> {
-    propose(cluster, &Command::ChangeMirror { name: name.to_owned(), change }).await
-}
-
-/// Previews a command first, because the metadata log stores rejected commands too.
-pub(crate) async fn propose(cluster: &Cluster, command: &Command) -> Result<(), Error> {
-    cluster.machine().permits(command).map_err(rejected)?;
-    cluster
-        .machine()
-        .dry_run(command, cluster.node.now())
-        .map_err(|rejection| cluster.rejected(rejection))?;
-    cluster.propose(command, Instant::now() + limits::ADMIN_TIMEOUT_DEFAULT).await.map(drop)
 }

@@ -47,6 +47,7 @@ pub async fn store(cluster: &Cluster, report: MoveReport) -> Result<MoveReport, 
     Ok(report)
 }
 
+/// Converts a stored report to the form that clients get.
 pub fn to_proto(report: &MoveReport) -> v1::MoveReport {
     let list = |names: &BTreeSet<String>| names.iter().cloned().collect();
     v1::MoveReport {

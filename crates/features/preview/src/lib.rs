@@ -4,6 +4,12 @@
 //! The changes are applied to a copy of the metadata. The core's `risks` of topics, `queues` and `access` compare the effective
 //! values before and after, so it does not matter which change causes a difference. `counts` then asks the
 //! partitions' leaders how many records are affected. A change needs consent unless that number is zero.
+//!
+//! # Invariants
+//!
+//! - A preview changes nothing.
+//! - Records that cannot be counted in time count as affected.
+//! - A topic that the caller may not describe is counted, but never named.
 
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]

@@ -20,6 +20,9 @@
 //!   would have taken fails, and such a dead letter waits.
 //! - A topic that has other readers (`queue_readers`) outlives its queue.
 //! - Every operation between brokers is safe to retry.
+//! - A record has at most one lease.
+//! - Replicas apply a change only to the revision that the leader computed it from.
+//! - Every write that the broker makes for a client has a permit for the topic that it reaches.
 
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]
@@ -80,10 +83,11 @@ pub struct QueueRuntime {
     after_redrive: Option<AfterRedrive>,
     dispatchers: Mailboxes<RaftGroupId, leader::Job>,
     /// Wakes the dispatchers of a topic when its metadata changes.
-    pub(crate) topic_changes: tidelog_raft::Signals<TopicId>,
+    pub topic_changes: tidelog_raft::Signals<TopicId>,
     publishers: Mailboxes<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
     /// The connections that may own exclusive queues.
     owners: Mutex<BTreeSet<u64>>,
+    /// The progress of the queues whose partitions this broker leads.
     pub progress: leader::ProgressBoard,
     pub(crate) share_members: share_groups::Members,
     pub(crate) delivered: Counter,

@@ -17,8 +17,12 @@ use tidelog_types::user::{ANONYMOUS_USER, validate_user_name};
 use crate::{DeadLetterTarget, Destination, QualifiedName, exchange_resource, topic_name};
 
 /// The users and ACLs by which routes are judged.
+#[derive(derive_more::Debug)]
+#[debug("Rights {{ .. }}")]
 pub struct Rights<'a> {
+    /// The broker's security settings.
     pub config: &'a SecurityConfig,
+    /// The users and ACLs.
     pub tables: Arc<SecurityTables>,
 }
 
@@ -62,6 +66,7 @@ impl<'a> Rights<'a> {
         Some(format!("not authorized: User:{} needs {missing}", user.user))
     }
 
+    /// Whether `user` may perform `action` now.
     pub fn allows(&self, user: &Delegator, action: Action<'_>) -> bool {
         let principal = &["User:", &user.user].concat();
         let is_admin = is_admin(self.config, principal, &user.groups);

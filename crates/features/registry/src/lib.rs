@@ -15,6 +15,11 @@
 //!
 //! Kafka's ACLs have no resource type for subjects. So the ACLs of topic `T` govern the subjects
 //! `T-key` and `T-value`, and an application that may use a topic may also use its schemas.
+//!
+//! # Invariants
+//!
+//! - The metadata's state machine never parses a schema, and never reuses a schema id.
+//! - A broker reports a schema as missing only after it has caught up with the metadata.
 
 // Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
 #![recursion_limit = "256"]

@@ -18,7 +18,7 @@ use tracing::field::display;
 use tracing::{error, info, warn};
 
 use crate::integrity::damage_in;
-use crate::supervisor::is_tiered;
+use crate::store::is_tiered;
 use crate::{StoreError, TieringRuntime};
 
 /// The most topics that a warning names.

@@ -100,7 +100,8 @@ pub struct TieringRuntime {
 }
 
 impl TieringRuntime {
-    pub(crate) fn new(config: &RemoteConfig) -> Self {
+    /// Creates the state of a broker that has started no task yet.
+    pub fn new(config: &RemoteConfig) -> Self {
         Self {
             objects: Semaphore::new(config.uploads as usize),
             verifications: Semaphore::new(config.uploads.div_ceil(2) as usize),

@@ -18,7 +18,7 @@ use tidelog_raft::Partition;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, LogIndex, PartitionId, RaftGroupId, TopicId};
 
-use crate::supervisor::is_tiered;
+use crate::store::is_tiered;
 use crate::{TieringRuntime, health};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

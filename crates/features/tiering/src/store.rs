@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tidelog_core::cluster::Cluster;
+use tidelog_core::cluster::hosted::Replica;
 use tidelog_core::{Config, Core};
-use tidelog_metadata::{Command, TieringChange};
+use tidelog_metadata::{Command, Machine, TieringChange};
 use tidelog_remote::{Bucket, CloudStore, Folder, RehearsalStore};
 use tidelog_state::ClusterId;
 use tidelog_state::archive::ObjectId;
@@ -26,7 +27,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
     pub(crate) core: Arc<Core>,
-    pub(crate) cluster: Arc<Cluster>,
+    pub cluster: Arc<Cluster>,
     pub(crate) bucket: Arc<Bucket>,
 }
 
@@ -151,4 +152,15 @@ pub(crate) fn damage<T>(
         Err(err) if !err.is_damage() => Err(err),
         other => Ok(other),
     }
+}
+
+/// Whether a replica uses the store.
+pub(crate) fn is_tiered(machine: &Machine, replica: &Replica) -> bool {
+    let topic = replica.group.topic;
+    replica.partition().is_some_and(|partition| {
+        partition.archive().manifest.is_some()
+            || machine.may_have_objects(topic)
+            || machine.tier_policy(topic).is_paused
+            || machine.tiering().restoring().contains(&topic)
+    })
 }

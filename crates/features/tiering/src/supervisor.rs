@@ -9,12 +9,11 @@ use tidelog_core::Core;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::cluster::hosted::Replica;
 use tidelog_core::features::Internals;
-use tidelog_core::tasks::{Handle, Tasks};
-use tidelog_metadata::Machine;
+use tidelog_core::tasks::Tasks;
 use tidelog_types::RaftGroupId;
 use tidelog_types::sync::MutexExt;
 
-use crate::store::Context;
+use crate::store::{Context, is_tiered};
 use crate::worker::Worker;
 use crate::{TieringRuntime, custody, deleted, health, points, restore, snapshots, verification};
 
@@ -41,19 +40,6 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
     ];
     futures_util::future::join_all(tasks).await;
 }
-
-/// Whether a replica uses the store.
-pub(crate) fn is_tiered(machine: &Machine, replica: &Replica) -> bool {
-    let topic = replica.group.topic;
-    replica.partition().is_some_and(|partition| {
-        partition.archive().manifest.is_some()
-            || machine.may_have_objects(topic)
-            || machine.tier_policy(topic).is_paused
-            || machine.tiering().restoring().contains(&topic)
-    })
-}
-
-impl Handle for Arc<Replica> {}
 
 async fn keep_workers(cx: &Context) {
     let tasks = Tasks::<RaftGroupId, Arc<Replica>>::default();

@@ -28,7 +28,7 @@ const RECORDS: u64 = 1_000_000;
 
 /// Arguments of `tidelog bench consume`.
 #[derive(Args, Debug)]
-pub(crate) struct ConsumeArgs {
+pub struct ConsumeArgs {
     #[command(flatten)]
     load: LoadArgs,
     /// Number of records to write to the temporary topic before measuring [default: 1000000]. With

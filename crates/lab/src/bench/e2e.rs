@@ -28,7 +28,7 @@ use super::topic::{Topic, with_topic};
 
 /// Arguments of `tidelog bench e2e`.
 #[derive(Args, Debug)]
-pub(crate) struct EndToEndArgs {
+pub struct EndToEndArgs {
     #[command(flatten)]
     load: LoadArgs,
     /// Total number of records to produce

@@ -25,7 +25,7 @@ use super::verify::{Sums, verify};
 
 /// Arguments of `tidelog bench produce`.
 #[derive(Args, Debug)]
-pub(crate) struct ProduceArgs {
+pub struct ProduceArgs {
     #[command(flatten)]
     load: LoadArgs,
     /// Total number of records to produce

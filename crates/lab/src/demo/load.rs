@@ -98,7 +98,6 @@ impl Load {
                 |err| match err {
                     SourceError::Produce(err) => Error::Produce(err),
                     SourceError::Acks(err) => Error::acks(err),
-                    other => Error::acks(std::io::Error::other(other)),
                 },
             )?;
         }

@@ -12,9 +12,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use rustix::process::Signal;
 use tidelog_core::Identity;
 use tidelog_core::config::is_broker_variable;
-use tidelog_terminal::{
-    Color, Failure, Globals, Output, Signals, Zone, plural, runtime, shell_word, warn,
-};
+use tidelog_terminal::{Failure, Globals, Signals, plural, runtime, shell_word, warn};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::broker::withheld_variables;
@@ -60,7 +58,7 @@ pub struct DevArgs {
 
 impl DevArgs {
     /// Runs the cluster until Ctrl-C.
-    pub(crate) fn run(self, globals: &Globals) -> Result<ExitCode, Failure> {
+    pub fn run(self, globals: &Globals) -> Result<ExitCode, Failure> {
         let (output, color) = (globals.output(), globals.color());
         for name in withheld_variables().filter(|name| is_broker_variable(name)) {
             let message = format!("dev ignores {name}; `tidelog standalone` would use it");

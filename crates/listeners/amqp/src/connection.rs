@@ -52,7 +52,6 @@ struct Connection<'a> {
 }
 
 /// Serves the connections of the AMQP listener.
-#[must_use]
 pub fn serve(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, ()> {
     let memory = Arc::new(TransactionMemory::new(&core));
     let serve = move |core, accepted| serve_connection(core, Arc::clone(&memory), accepted);

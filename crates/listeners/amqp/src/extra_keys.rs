@@ -5,7 +5,7 @@ use tidelog_listener::limits::{EXTRA_KEY_WORDS_MAX, EXTRA_KEYS_MAX};
 use tidelog_proto::v1::{Record, RecordHeader};
 
 use crate::fault::Fault;
-use crate::message::SHORT_STRING_BYTES_MAX;
+use crate::header_frame::SHORT_STRING_BYTES_MAX;
 
 const CC: &str = "CC";
 const BCC: &str = "BCC";

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use tidelog_amqp_wire::{Properties, Table, Value, properties_bytes_max};
 
-use crate::message::SHORT_STRING_BYTES_MAX;
+pub(crate) const SHORT_STRING_BYTES_MAX: usize = 255;
 
 /// The header with the number of headers that the broker has left out.
 const OMITTED: &str = "x-tidelog-omitted-headers";

@@ -18,10 +18,9 @@ use tidelog_types::{event, queue};
 use crate::arguments::TTL_MS_MIN;
 use crate::fault::Fault;
 use crate::header_frame;
+use crate::header_frame::SHORT_STRING_BYTES_MAX;
 
 const PROPERTIES: &str = "amqp.properties";
-
-pub(crate) const SHORT_STRING_BYTES_MAX: usize = 255;
 
 const PERSISTENT: u8 = 2;
 

@@ -16,6 +16,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::fault::Ended;
 
+/// How long a client may keep a message without acking it by default, as in RabbitMQ.
+pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
 const READ_BYTES: usize = 64 << 10;
 
 /// The reading half of a connection.

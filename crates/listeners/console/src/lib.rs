@@ -28,6 +28,7 @@ mod logins;
 mod notices;
 mod offsets;
 mod pages;
+mod params;
 mod records;
 mod render;
 mod request;
@@ -79,7 +80,6 @@ struct Connection {
 }
 
 /// Serves the console until the broker stops.
-#[must_use]
 pub fn serve(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, ()> {
     let console = Arc::new(Console {
         core: Arc::clone(&core),
@@ -109,7 +109,9 @@ async fn serve_connection(console: Arc<Console>, router: Router, accepted: Accep
             .max_buf_size(HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(io), service)
     );
-    if let Err(err) = tidelog_listener::http1::run(&core, connection, |it| it.graceful_shutdown()).await {
+    if let Err(err) =
+        tidelog_listener::http1::run(&core, connection, |it| it.graceful_shutdown()).await
+    {
         debug!(%err, "a console connection failed");
     }
 }

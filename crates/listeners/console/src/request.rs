@@ -17,8 +17,9 @@ use tidelog_listener::http1::{self, status};
 use tidelog_listener::{Error, Reservation, Session};
 use tidelog_types::{AUDIT_TOPIC, ErrorCode};
 
-use crate::call::{Call, Params, Reply};
+use crate::call::{Call, Reply};
 use crate::format::url;
+use crate::params::Params;
 use crate::routes::{Route, form_of};
 use crate::{Connection, render};
 

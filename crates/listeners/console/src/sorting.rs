@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use serde_json::Value;
 use tidelog_listener::Error;
 
-use crate::call::{PAGE_ROWS, Params};
+use crate::params::{Params, page_of};
 
 impl Params {
     /// Like [`Params::search`], but returns the items of all pages if the list is to be sorted. Pass
@@ -42,11 +42,6 @@ impl Params {
             self.search_to_sort(rows, |row| row[searched].as_str().unwrap_or_default())?;
         Ok((self.sort(rows, &pager), pager))
     }
-}
-
-pub(crate) fn page_of<T>(items: Vec<T>, pager: &Value) -> Vec<T> {
-    let page = pager["page"].as_u64().unwrap_or(1) as usize;
-    items.into_iter().skip((page - 1) * PAGE_ROWS).take(PAGE_ROWS).collect()
 }
 
 fn sorted(rows: Vec<Value>, key: &str) -> Vec<Value> {

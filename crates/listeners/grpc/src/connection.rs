@@ -18,10 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
 
-use crate::intake::{Intake, Unread};
-
-/// The length of the preface that an HTTP/2 client sends first (RFC 9113, 3.4).
-pub(crate) const PREFACE_BYTES: usize = 24;
+use crate::intake::{Intake, PREFACE_BYTES, Unread};
 
 /// The other end of a connection.
 #[derive(Clone, Debug)]

@@ -4,6 +4,14 @@
 //! implement the two streams that carry record batches. A client's call first passes
 //! `cluster_check`, `authentication`, which opens its session, `admission`, which bounds memory, and
 //! `lifecycle`, which handles a starting or stopping broker.
+//!
+//! The internal listener serves the [`forwardable`] services too, with a trusted session.
+//!
+//! # Invariants
+//!
+//! - Every call has a session before it reaches a service.
+//! - Memory for a client's message is reserved before the message is decoded.
+//! - The batches of one produce stream enter each partition in their order of arrival.
 
 mod admission;
 mod authentication;
@@ -72,7 +80,6 @@ macro_rules! limited {
 }
 
 /// Serves the client listener until the broker stops.
-#[must_use]
 pub fn serve_clients(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, ()> {
     let inner = forwardable()
         .add_service(limited!(MetadataServiceServer::new(Services)))
@@ -98,7 +105,6 @@ pub fn serve_clients(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, 
 }
 
 /// Serves `services` on the internal listener until the broker stops. Each call runs in `session`.
-#[must_use]
 pub fn serve_peers(
     session: Session,
     services: Routes,

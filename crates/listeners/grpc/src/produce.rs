@@ -49,6 +49,7 @@ impl ProduceStream {
             self.requests = None;
         }
         for _ in 0..REQUESTS_PER_TURN {
+            // Stop reading while too many batches wait. HTTP/2's flow control then slows the producer.
             if self.lanes.waiting() >= limits::PRODUCE_STREAM_BATCHES_MAX
                 || self.appender.poll_ready(cx).is_pending()
             {
@@ -81,6 +82,7 @@ impl ProduceStream {
             transactional_id,
         } = request;
         let at = PartitionRef::new(&topic, partition, &topic_id);
+        // `append` takes the batch's place in the order now, and not when its future is polled.
         let appended =
             self.appender.append(at, batch, InTransaction::native(&transactional_id), timeout_ms);
         let response = appended.map(move |appended| {

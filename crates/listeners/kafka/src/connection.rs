@@ -4,40 +4,16 @@
 use std::sync::Arc;
 
 use bytes::Buf;
-use futures_util::future::{BoxFuture, try_join};
-use tidelog_kafka_wire::Frame;
-use tidelog_listener::{Accepted, ClientMemory, Core, Reservation, limits};
+use futures_util::future::try_join;
+use tidelog_listener::{Accepted, ClientMemory, Core, limits};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use crate::incoming::Incoming;
+use crate::pending::{Pending, Response};
 use crate::receive::{Closed, Frames, reserve_single};
-
-/// A response that is ready to be sent.
-#[derive(Debug, Default)]
-pub(crate) struct Response {
-    /// Empty for a produce request with `acks=0`.
-    pub(crate) frame: Frame,
-    /// The memory reserved for the fetched record batches in `frame`, held until it has been sent.
-    pub(crate) memory: Vec<Reservation>,
-}
-
-impl From<Frame> for Response {
-    fn from(frame: Frame) -> Self {
-        Self { frame, memory: Vec::new() }
-    }
-}
-
-/// A request whose response is queued behind the responses to earlier requests.
-pub(crate) struct Pending {
-    pub(crate) response: BoxFuture<'static, Result<Response, Closed>>,
-    /// The memory reserved for the decoded request, released once the response has been sent.
-    pub(crate) _memory: Option<Reservation>,
-    /// Dropped once the response is sent, which tells the reading half that the request is done.
-    pub(crate) _sent: oneshot::Sender<()>,
-}
 
 /// Serves a connection until the client or the broker ends it.
 pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {

@@ -3,7 +3,7 @@
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_kafka_wire::{Request, encode_response};
 
-use crate::connection::Response;
+use crate::pending::Response;
 use crate::receive::Closed;
 use crate::{
     Context, admin, fetch, groups, metadata, offsets, produce, share, topic_partitions,

@@ -16,8 +16,8 @@ use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::connection::{Pending, Response};
 use crate::fetch::FetchSessionSlot;
+use crate::pending::{Pending, Response};
 use crate::produce::Producer;
 use crate::receive::{Closed, Frames, Received, Rejection, reserve, reserve_single};
 use crate::sasl::Sasl;

@@ -31,6 +31,7 @@ mod incoming;
 mod metadata;
 mod offsets;
 mod operations;
+mod pending;
 mod produce;
 mod receive;
 mod redirect;
@@ -70,7 +71,6 @@ impl Context {
 }
 
 /// Serves the Kafka listener until the broker stops.
-#[must_use]
 pub fn serve(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, ()> {
     Box::pin(acceptor.serve_each(core, connection::serve))
 }

@@ -23,7 +23,7 @@ use tidelog_types::batch::Info;
 use tidelog_types::user::QuotaKey;
 use tokio::time::Instant;
 
-use crate::connection::Response;
+use crate::pending::Response;
 use crate::receive::Closed;
 use crate::redirect::Redirects;
 use crate::resends::{Outcome, Resends, Results, Sequenced};

@@ -24,6 +24,8 @@ use crate::slots::{Slot, Slots};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// An accepted connection.
+#[derive(derive_more::Debug)]
+#[debug("Accepted {{ listener: {listener}, peer: {peer:?}, .. }}")]
 pub struct Accepted {
     /// The listener that accepted the connection.
     pub listener: ListenerId,
@@ -35,10 +37,12 @@ pub struct Accepted {
     pub proxy: Option<SocketAddr>,
     /// The client's certificate on a TLS connection, or `None` on a plaintext connection.
     pub tls: Option<PeerCertificate>,
+    /// Keep this until the connection is closed.
     pub permit: Permit,
 }
 
 impl Accepted {
+    /// How the client is connected, for its authentication.
     pub fn transport(&self) -> Transport {
         Transport { host: self.peer.map(|peer| peer.ip()), tls: self.tls.clone() }
     }
@@ -58,7 +62,10 @@ impl Accepted {
 }
 
 /// Counts a connection against its listener's limit, and in the metrics, until it is dropped.
+#[derive(derive_more::Debug)]
+#[debug("Permit {{ .. }}")]
 pub struct Permit {
+    /// The connection's place among those of its listener.
     pub slot: Arc<Slot>,
     _plaintext: Option<GaugeGuard>,
 }
@@ -70,6 +77,8 @@ impl From<Arc<Slot>> for Permit {
 }
 
 /// A bound listener, with its connection limit and its handshakes in progress.
+#[derive(derive_more::Debug)]
+#[debug("Acceptor {{ id: {id}, .. }}")]
 pub struct Acceptor {
     id: ListenerId,
     proxies: Proxies,
@@ -82,6 +91,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
+    /// Accepts the connections of a bound `listener`.
     pub fn new(
         id: ListenerId,
         listener: Box<dyn Listener>,
@@ -99,6 +109,7 @@ impl Acceptor {
         Self { reject: Some(reject), ..self }
     }
 
+    /// The listener's name.
     pub const fn id(&self) -> &ListenerId {
         &self.id
     }

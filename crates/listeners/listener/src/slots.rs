@@ -55,7 +55,7 @@ pub struct Slot {
 
 impl Slots {
     /// The slots of a listener whose peers [wait](Self::wait).
-    pub(crate) fn new(max: usize, limit: Limit) -> Arc<Self> {
+    pub fn new(max: usize, limit: Limit) -> Arc<Self> {
         Self::with_reserve(Count::Awaited(Arc::new(Semaphore::new(max))), limit, 0)
     }
 
@@ -65,7 +65,7 @@ impl Slots {
     }
 
     /// The slots that the clients of all protocols share.
-    pub(crate) fn for_clients(config: &tidelog_core::Config) -> Arc<Self> {
+    pub fn for_clients(config: &tidelog_core::Config) -> Arc<Self> {
         let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let connections = limits::connections_max(config, open_files);
         if connections < config.limits.connections as usize {
@@ -84,12 +84,12 @@ impl Slots {
     }
 
     /// Starts charging memory and reporting the limit. Call this before clients are accepted.
-    pub(crate) fn attach(&self, core: &Core) {
+    pub fn attach(&self, core: &Core) {
         self.memory.get_or_init(|| Arc::clone(core.client_memory()));
     }
 
     /// Waits for a slot, for a listener whose peers reconnect by themselves. Cancel safe.
-    pub(crate) async fn wait(self: &Arc<Self>, bytes: usize) -> Arc<Slot> {
+    pub async fn wait(self: &Arc<Self>, bytes: usize) -> Arc<Slot> {
         let Count::Awaited(free) = &self.count else { unreachable!("clients never wait") };
         if let Some(memory) = self.memory.get().filter(|_| free.available_permits() == 0) {
             memory.limits().report(self.limit, None);
@@ -165,7 +165,7 @@ impl Probation for Slot {
 
 impl Slot {
     /// The memory that is charged to a client's connection.
-    pub(crate) fn memory(&self) -> &Arc<ClientMemory> {
+    pub fn memory(&self) -> &Arc<ClientMemory> {
         self.memory.as_ref().expect("the slot is a client's")
     }
 
@@ -175,7 +175,7 @@ impl Slot {
     }
 
     /// Admits an application's call if the connection has a regular slot, or gets one now.
-    pub(crate) fn admit_application(&self) -> Result<(), Error> {
+    pub fn admit_application(&self) -> Result<(), Error> {
         self.is_application.store(true, Ordering::Relaxed);
         self.make_regular()
     }
@@ -192,7 +192,7 @@ impl Slot {
     }
 
     /// Completes when the connection must close to make room in the reserve.
-    pub(crate) fn evicted(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn evicted(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut is_evicted = self.is_evicted.subscribe();
         async move {
             if is_evicted.wait_for(|is_evicted| *is_evicted).await.is_err() {

@@ -3,6 +3,10 @@
 //!
 //! This module reads a request, authenticates its client and writes the response. `routes` finds the
 //! handler, `request` has its parameters, and `subjects`, `schemas` and `settings` have the handlers.
+//!
+//! # Invariants
+//!
+//! - A handler only converts between JSON and the calls of `tidelog-registry`, which authorizes them.
 
 mod request;
 mod routes;
@@ -56,7 +60,6 @@ struct Failure {
 type Outcome = Result<Reply, Failure>;
 
 /// Serves the registry's listener until the broker stops.
-#[must_use]
 pub fn serve(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, ()> {
     acceptor.serve_each(core, serve_connection).boxed()
 }

@@ -11,6 +11,11 @@
 //!
 //! A message's visibility timeout is a lease without a connection, and its receipt handle names
 //! that lease.
+//!
+//! # Invariants
+//!
+//! - A send or a delete succeeds only after a quorum has it on disk.
+//! - Both protocols reach the same handlers, so they differ only in their encoding.
 
 mod attributes;
 mod body;
@@ -73,7 +78,6 @@ struct Connection {
 }
 
 /// Serves the SQS listener until the broker stops.
-#[must_use]
 pub fn serve(core: Arc<Core>, acceptor: Acceptor) -> BoxFuture<'static, ()> {
     let tasks = MoveTasks::default();
     let serve = move |core, accepted| serve_connection(core, tasks.clone(), accepted);

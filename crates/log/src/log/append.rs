@@ -88,6 +88,7 @@ impl Log {
         if let Some(source) = state.poison.clone() {
             return Err(Error::Poisoned { source });
         }
+        // Give every entry its offsets before changing the state, so that an error appends none.
         let placed = place_all(state.log_tail, &entries, &bodies)?;
         let headers = placed.iter().map(|placed| placed.header).collect();
         let mut cost = 0;
@@ -96,6 +97,7 @@ impl Log {
         }
         self.config.cache.take(cost);
         state.assert_invariants();
+        // The flush that covers these entries calls `done`. Until then, they are only in memory.
         state.done.extend(done.take());
         Ok(headers)
     }
@@ -148,6 +150,7 @@ impl State {
         assert_eq!(header.base_offset, self.log_tail.next_offset, "offsets are contiguous");
         let bytes = body.table.entry_bytes();
         let is_full = self.rolls || self.fill + bytes > segment_bytes;
+        // An entry that is larger than a segment goes into the empty one, instead of leaving it empty.
         let begins = self.fill > Head::BYTES as u64 && is_full;
         if begins {
             self.rolls = false;

@@ -1,4 +1,7 @@
 //! Flushing: writing pending entries to the active segment and syncing them.
+//!
+//! A flusher thread takes all entries that have been appended since the last flush, so appends that
+//! arrive during one `fdatasync` share the next (group commit).
 
 use std::io;
 use std::sync::{Arc, Weak};

@@ -8,7 +8,7 @@ use tidelog_state::queue::{Delegator, QueueId, QueueSettings};
 use tidelog_types::{ErrorCode, GroupName};
 
 use super::QueueTables;
-use super::change::not_found;
+use crate::queues::not_found;
 
 /// A change to the settings that differ between `before` and `after`. Each attribute is a setting.
 ///

@@ -12,7 +12,7 @@ use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, GroupName, Timestamp, Top
 use super::exchange::is_worth_storing;
 use super::{
     Amendment, BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, QUEUES_MAX,
-    QueueTables, RouteId,
+    QueueTables, RouteId, not_found,
 };
 use crate::{Change, Command, Machine, Outcome, Reply};
 
@@ -345,8 +345,4 @@ fn below(count: usize, max: usize, holder: &str, what: &str) -> Result<(), Rejec
     }
     let message = format!("{holder} is at its limit of {max} {what}");
     Err(Rejection::new(ErrorCode::InvalidRequest, message))
-}
-
-pub(super) fn not_found(message: &str) -> Rejection {
-    Rejection::new(ErrorCode::ResourceNotFound, message)
 }

@@ -20,8 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use tidelog_state::Rejection;
 use tidelog_state::queue::{QualifiedName, Queue, QueueId, SHARE_NAMESPACE_PREFIX};
-use tidelog_types::{GroupName, Timestamp, TopicId};
+use tidelog_types::{ErrorCode, GroupName, Timestamp, TopicId};
 
 pub use self::amendment::Amendment;
 pub use self::change::{NewQueueTopic, QueueChange};
@@ -155,4 +156,8 @@ impl QueueTables {
         self.topics.remove(&(queue.topic, id));
         self.remove_bindings_to(&queue.name.namespace, &Destination::Queue(id));
     }
+}
+
+pub(super) fn not_found(message: &str) -> Rejection {
+    Rejection::new(ErrorCode::ResourceNotFound, message)
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tidelog_types::TopicId;
 
+use crate::config_overrides::UPLOAD_INTERVAL_MS;
 use crate::{Machine, Topic, TopicState};
 
 pub(crate) const COPY_DISABLE: &str = "remote.log.copy.disable";
@@ -11,7 +12,6 @@ pub(crate) const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 pub(crate) const ENABLE: &str = "remote.storage.enable";
 pub(crate) const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
 pub(crate) const LOCAL_RETENTION_MS: &str = "local.retention.ms";
-pub(crate) const UPLOAD_INTERVAL_MS: &str = "remote.upload.interval.ms";
 pub(crate) const UPLOAD_INTERVAL_MS_DEFAULT: i64 = 600_000;
 
 /// What a topic does with the object store.
@@ -63,8 +63,7 @@ impl Machine {
     /// What the configs of a topic ask for, whatever the feature level.
     #[must_use]
     pub fn configured_policy(&self, topic: &Topic) -> TierPolicy {
-        let text =
-            |name| topic.configs.raw_value(name).or_else(|| self.configs.raw_value(name));
+        let text = |name| topic.configs.raw_value(name).or_else(|| self.configs.raw_value(name));
         let is_set = |name| text(name) == Some("true");
         // Both -1 and -2 mean that there is no local limit.
         let number = |name| text(name)?.parse::<u64>().ok();

@@ -1,4 +1,8 @@
 //! Pipelines one Raft group's entries from the leader to one follower.
+//!
+//! The leader sends several `AppendEntries` requests without waiting for their responses (section 10.2.2
+//! of the Raft thesis). One stream carries them in order, so each response answers the oldest request.
+//! After a failure the stream ends, and openraft starts a new one at the follower's last known entry.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -113,6 +117,7 @@ where
             return None;
         }
         let result = self.step().await.transpose()?;
+        // Later requests build on a rejected one, so their responses are useless.
         self.failed = !matches!(result, Ok(Ok(_)));
         if self.failed {
             self.link.record_failure();
@@ -234,6 +239,8 @@ where
         self.commit_only = None;
         let last = request.entries.last().map(Entry::position);
         let bytes: usize = request.entries.iter().map(Entry::record_bytes).sum();
+        // Producers wait for uncommitted entries, so those go out at once. A follower that lacks
+        // committed ones is catching up, and waits for the link's window, so that it cannot delay others.
         let is_committed = request.leader_commit.as_ref().map(position) >= last;
         if bytes == 0 || !is_committed {
             return self.send(request, Urgency::Live).await;
@@ -269,6 +276,7 @@ where
         };
         let count = request.entries.iter().take_while(fits).count().max(1);
         let entries = request.entries.split_off(count);
+        // The rest must name this chunk's last entry, or the follower's consistency check fails.
         let prev_log_id = request.entries.last().map(|last| log_id(last.position()));
         let rest = AppendEntriesRequest { prev_log_id, entries, ..request };
         self.backlog = Some(rest).filter(|rest| !rest.entries.is_empty());

@@ -12,7 +12,7 @@ use super::sequencing::requests::ProposeError;
 use super::settings::LatestConfigs;
 
 impl Partition {
-    /// Whether the applied state has the table of any queue.
+    /// Whether any queue stores its progress in this partition.
     #[must_use]
     pub fn has_queues(&self) -> bool {
         self.has_queues.load(Ordering::Relaxed)

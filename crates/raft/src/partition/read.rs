@@ -60,10 +60,9 @@ impl Partition {
         Ok(log::Read::copied(self.read_for(None, from, bytes_max).await?, from))
     }
 
-    /// Like [`Partition::read`], but does not copy cached batches, and sets `pause` to the delay that a streaming consumer must
-    /// observe before its next disk read. The delay slows down such consumers while the node serves
-    /// small, latency-sensitive writes. Pass `pause` to [`Partition::read_due`] to learn when the
-    /// next read may start.
+    /// Like [`Partition::read`], but does not copy cached batches. It also sets `pause` to the delay that
+    /// a streaming consumer must observe before its next disk read, while the node serves small,
+    /// latency-sensitive writes. [`Partition::read_due`] says when that read may start.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -98,6 +97,7 @@ impl Partition {
         let reader = pause.as_deref().copied().unwrap_or_default();
         let bytes_max = bytes_max.min(self.background.read_bytes_max(reader));
         let is_throttled = self.background.throttles_reads() || self.reads.is_some();
+        // The kernel's read-ahead would use the disk beyond what a throttle has allowed.
         let read_ahead = if is_throttled { log::ReadAhead::Off } else { log::ReadAhead::On };
         let timed = move || {
             let at_work = Instant::now();

@@ -4,9 +4,9 @@
 //! of the state at that point. A restart loads the newest checkpoint and reapplies the entries
 //! after it. Checkpoints also serve as Raft snapshots (Raft paper, section 7).
 
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};

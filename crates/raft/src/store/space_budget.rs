@@ -97,7 +97,7 @@ impl SpaceBudget {
         Arc::new(Self { free_min, state: Mutex::default() })
     }
 
-    /// Call this before measuring the free bytes, and the result with them.
+    /// Call this before measuring free space. Pass the measurement to the returned closure.
     pub(crate) fn begin_measurement(self: &Arc<Self>) -> impl FnOnce(u64) + use<> {
         let (budget, spent) = (Arc::clone(self), self.state.locked().spent);
         move |free| budget.state.locked().measured = Some((free, spent))

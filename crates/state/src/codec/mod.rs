@@ -51,7 +51,9 @@ pub const TAGGED: u8 = 26;
 
 /// A type that is part of a command, a reply or a snapshot.
 pub trait Stored: Sized {
+    /// Appends the value.
     fn write(&self, writer: &mut Writer);
+    /// Reads one value, and fails if the bytes are malformed.
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
@@ -76,6 +78,7 @@ pub fn decode<T: Stored>(what: &'static str, legacy: u8, bytes: &[u8]) -> Result
     }
 }
 
+/// Whether each tag is above the one before it.
 pub const fn is_ascending(tags: &[u8]) -> bool {
     match tags {
         [first, second, ..] => *first < *second && is_ascending(tags.split_at(1).1),

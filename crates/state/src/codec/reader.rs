@@ -30,10 +30,12 @@ impl<'a> Reader<'a> {
         Self { what, version: TAGGED, rest }
     }
 
+    /// The format version of the bytes.
     pub const fn version(&self) -> u8 {
         self.version
     }
 
+    /// Whether that version has no tagged fields.
     pub const fn is_legacy(&self) -> bool {
         self.version < TAGGED
     }
@@ -47,6 +49,7 @@ impl<'a> Reader<'a> {
         self.require(self.rest.is_empty()).map(|()| value)
     }
 
+    /// Reads one value.
     pub fn read<T: Stored>(&mut self) -> Result<T, DecodeError> {
         T::read(self)
     }
@@ -84,11 +87,13 @@ impl<'a> Reader<'a> {
         Err(DecodeError::UnknownField { what: self.what, tag: self.read()? })
     }
 
+    /// Reads bytes that follow their length.
     pub fn blob(&mut self) -> Result<&'a [u8], DecodeError> {
         let bytes: u32 = self.read()?;
         self.raw(bytes as usize)
     }
 
+    /// Reads UTF-8 that follows its length.
     pub fn text(&mut self) -> Result<&'a str, DecodeError> {
         std::str::from_utf8(self.blob()?).map_err(|_| self.malformed())
     }
@@ -101,10 +106,12 @@ impl<'a> Reader<'a> {
         self.read_if(|items: &mut Vec<T>| items.is_sorted_by(is_before))
     }
 
+    /// Fails as malformed unless `is_valid`.
     pub fn require(&self, is_valid: bool) -> Result<(), DecodeError> {
         if is_valid { Ok(()) } else { Err(self.malformed()) }
     }
 
+    /// The error for bytes that are not a valid value.
     pub const fn malformed(&self) -> DecodeError {
         DecodeError::Malformed { what: self.what }
     }

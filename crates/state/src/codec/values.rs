@@ -136,8 +136,10 @@ impl Timeout {
 
 /// A value that contains its key in a map.
 pub trait Keyed: Stored {
+    /// The type of the key.
     type Key: Ord;
 
+    /// The value's key in its map.
     fn key(&self) -> Self::Key;
 }
 
@@ -150,9 +152,11 @@ impl<T: Keyed> Keyed for Arc<T> {
 }
 
 /// A map of [`Keyed`] values as the list of those values.
+#[derive(Debug)]
 pub struct ByKey;
 
 impl ByKey {
+    /// Writes the values in the order of their keys.
     pub fn write<'a, V: Keyed + 'a>(
         writer: &mut Writer,
         map: impl IntoIterator<Item = (&'a V::Key, &'a V), IntoIter: ExactSizeIterator>,
@@ -160,6 +164,7 @@ impl ByKey {
         writer.list(map.into_iter().map(|(_, value)| value));
     }
 
+    /// Reads the values, and derives their keys.
     pub fn read<V: Keyed, M>(reader: &mut Reader<'_>) -> Result<M, DecodeError>
     where
         M: IntoIterator<Item = (V::Key, V)> + FromIterator<(V::Key, V)>,

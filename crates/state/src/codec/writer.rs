@@ -28,23 +28,28 @@ impl Writer {
         self.needed_level
     }
 
+    /// The format version that is being written.
     pub const fn version(&self) -> u8 {
         self.version
     }
 
+    /// Whether that version has no tagged fields.
     pub const fn is_legacy(&self) -> bool {
         self.version < TAGGED
     }
 
+    /// Returns the bytes.
     pub fn finish(self) -> Vec<u8> {
         self.bytes
     }
 
+    /// Appends one value.
     pub fn write(&mut self, value: &impl Stored) -> &mut Self {
         value.write(self);
         self
     }
 
+    /// Appends the tag of a variant.
     pub fn tag(&mut self, tag: u8) -> &mut Self {
         self.write(&tag)
     }
@@ -67,22 +72,26 @@ impl Writer {
         }
     }
 
+    /// Ends the tagged fields of a struct, if the version has them.
     pub fn end_tagged(&mut self) {
         if !self.is_legacy() {
             self.tag(0);
         }
     }
 
+    /// Appends bytes after their length.
     pub fn blob(&mut self, value: &[u8]) {
         self.length(value.len());
         self.raw(value);
     }
 
+    /// Appends whether there is a value, and then the value.
     pub fn option(&mut self, value: Option<&impl Stored>) {
         self.write(&value.is_some());
         value.into_iter().for_each(|value| value.write(self));
     }
 
+    /// Appends the items after their count.
     pub fn list<'a, T: Stored + 'a>(&mut self, items: impl ExactSizeIterator<Item = &'a T>) {
         self.length(items.len());
         items.for_each(|item| item.write(self));
@@ -99,6 +108,7 @@ impl Writer {
         }
     }
 
+    /// Appends a length or a count.
     pub fn length(&mut self, length: usize) {
         self.write(&u32::try_from(length).expect("list and text lengths fit in a u32"));
     }

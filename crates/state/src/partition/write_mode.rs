@@ -40,8 +40,8 @@ pub struct WriteState {
     pub revision: u64,
     /// The mode.
     pub mode: WriteMode,
-    /// The high watermark from which on the mode is in force. It covers a failover's gap, and the
-    /// markers that a read-only partition has taken since.
+    /// The offset at which the mode took effect. It moves past a failover's gap, and past transaction
+    /// markers that are written while the partition is read-only.
     pub settled_at: Offset,
     /// The offset at which the partition last became a mirror.
     pub mirrored_from: Offset,

@@ -10,7 +10,6 @@ use tidelog_types::{BrokerId, GroupName, Timestamp, TopicId};
 
 use super::QueueSettings;
 
-
 /// The longest name of a queue or an exchange, in bytes, as in AMQP.
 pub const NAME_BYTES_MAX: usize = 255;
 

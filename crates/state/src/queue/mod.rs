@@ -61,7 +61,10 @@ mod table;
 pub use backlog::{Backlog, Counts, RecordInfo};
 pub use boundary::Boundary;
 pub use command::{Command, TableChange};
-pub use definition::{DeadLetterTarget, Delegator, NAME_BYTES_MAX, Overflow, Owner, QualifiedName, Queue, QueueId, SHARE_NAMESPACE_PREFIX, Start, check_name};
+pub use definition::{
+    DeadLetterTarget, Delegator, NAME_BYTES_MAX, Overflow, Owner, QualifiedName, Queue, QueueId,
+    SHARE_NAMESPACE_PREFIX, Start, check_name,
+};
 pub use history::{History, Replay};
 pub use lanes::{Lane, Lanes};
 pub use settings::{QueueSettings, Spelling};

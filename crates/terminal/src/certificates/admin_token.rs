@@ -33,18 +33,18 @@ pub(super) fn generate(path: PathBuf, files: &mut Files) -> TokenHash {
 
 impl Directory {
     /// The file of the administrator's token.
-    pub(crate) fn admin_token_file(&self) -> PathBuf {
+    pub fn admin_token_file(&self) -> PathBuf {
         self.client_dir(ADMIN).join("token")
     }
 
     /// The flags with which the administrator connects.
-    pub(crate) fn admin_flags(&self) -> String {
+    pub fn admin_flags(&self) -> String {
         let tls = TlsOptions { ca: self.client_options(ADMIN).ca, ..TlsOptions::default() };
         format!("{tls} --token-file {}", shell_word(&self.admin_token_file().to_string_lossy()))
     }
 
     /// Returns the hash of the administrator's token, or `None` if its file was removed.
-    pub(crate) fn admin_token_hash(&self) -> Result<Option<TokenHash>, Failure> {
+    pub fn admin_token_hash(&self) -> Result<Option<TokenHash>, Failure> {
         let path = self.admin_token_file();
         if !path.exists() {
             return Ok(None);

@@ -14,9 +14,12 @@ use crate::Failure;
 /// A broker as the user names it: `ID[@HOST[:INTERNAL_PORT]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSpec {
-    pub(crate) id: u32,
-    pub(crate) host: Option<String>,
-    pub(crate) port: Option<u16>,
+    /// The broker's id.
+    pub id: u32,
+    /// The host that it runs on, if that is given.
+    pub host: Option<String>,
+    /// Its client port, if that is given.
+    pub port: Option<u16>,
 }
 
 impl FromStr for BrokerSpec {
@@ -161,7 +164,7 @@ impl Broker {
 
 impl Directory {
     /// Returns the `tls` section of one of a broker's listeners.
-    pub(crate) fn tls_section(&self, id: u32, listener: Endpoint) -> Table {
+    pub fn tls_section(&self, id: u32, listener: Endpoint) -> Table {
         let file = |name: &str| self.broker_dir(id).join(name).display().to_string();
         let stem = if listener == Endpoint::Internal { "broker" } else { "server" };
         let mut keys = vec![

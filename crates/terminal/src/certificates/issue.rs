@@ -16,7 +16,7 @@ const NAME_BYTES_MAX: usize = 64;
 impl Directory {
     /// Adds a broker or renews its certificates, and returns when they expire. A renewal adds to the
     /// hosts of the old certificate, and keeps the broker's configuration.
-    pub(crate) fn issue_broker(
+    pub fn issue_broker(
         &mut self,
         spec: &BrokerSpec,
         hosts: &[String],
@@ -36,11 +36,7 @@ impl Directory {
     }
 
     /// Adds a client or renews its certificate, and returns when that expires.
-    pub(crate) fn issue_client(
-        &self,
-        name: &str,
-        days: Option<u32>,
-    ) -> Result<SystemTime, Failure> {
+    pub fn issue_client(&self, name: &str, days: Option<u32>) -> Result<SystemTime, Failure> {
         let name = client_name(name).map_err(Failure::usage)?;
         let mut files = Files::default();
         let expires = self.sign_client(&name, &self.signer(days)?, &mut files)?;

@@ -29,7 +29,7 @@ pub struct Namespace(String);
 
 impl Namespace {
     /// Accepts what Kubernetes does: an RFC 1123 label.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         let is_label = (1..=63).contains(&text.len()) && text.chars().all(is_allowed);
         if !is_label || text.starts_with('-') || text.ends_with('-') {
@@ -40,7 +40,7 @@ impl Namespace {
 
     /// Creates the directory, or adds what an existing one lacks, and writes its Secrets. Returns
     /// the lines that tell the operator what to do next.
-    pub(crate) fn init(
+    pub fn init(
         &self,
         root: &Path,
         name: &str,

@@ -99,7 +99,7 @@ struct Signer {
 
 impl Directory {
     /// Creates the CAs, and the files of the brokers and the administrator. Overwrites nothing.
-    pub(crate) fn init(
+    pub fn init(
         root: &Path,
         name: &str,
         brokers: &[BrokerSpec],
@@ -130,12 +130,12 @@ impl Directory {
     }
 
     /// Whether `root` was created by [`Directory::init`].
-    pub(crate) fn exists(root: &Path) -> bool {
+    pub fn exists(root: &Path) -> bool {
         root.join(MANIFEST).exists()
     }
 
     /// Opens and locks an existing directory.
-    pub(crate) fn open(root: &Path) -> Result<Self, Failure> {
+    pub fn open(root: &Path) -> Result<Self, Failure> {
         let root = absolute(root)?;
         let path = root.join(MANIFEST);
         let lock = File::open(root.join("ca")).map_err(|err| {
@@ -148,32 +148,32 @@ impl Directory {
     }
 
     /// The absolute path of the directory.
-    pub(crate) fn root(&self) -> &Path {
+    pub fn root(&self) -> &Path {
         &self.root
     }
 
     /// The cluster's name.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.manifest.name
     }
 
     /// The id and client address of each broker.
-    pub(crate) fn brokers(&self) -> impl Iterator<Item = (u32, String)> {
+    pub fn brokers(&self) -> impl Iterator<Item = (u32, String)> {
         self.manifest.brokers.iter().map(|it| (it.id, it.address(it.ports.client)))
     }
 
     /// The directory of a broker's files.
-    pub(crate) fn broker_dir(&self, id: u32) -> PathBuf {
+    pub fn broker_dir(&self, id: u32) -> PathBuf {
         self.root.join(format!("broker-{id}"))
     }
 
     /// The directory of a client's files.
-    pub(crate) fn client_dir(&self, name: &str) -> PathBuf {
+    pub fn client_dir(&self, name: &str) -> PathBuf {
         self.root.join("clients").join(name)
     }
 
     /// The options with which a client connects.
-    pub(crate) fn client_options(&self, name: &str) -> TlsOptions {
+    pub fn client_options(&self, name: &str) -> TlsOptions {
         let file = |file| Some(self.client_dir(name).join(file));
         TlsOptions { ca: file("ca.pem"), cert: file("client.pem"), key: file("client.key") }
     }

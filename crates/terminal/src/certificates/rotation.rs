@@ -23,7 +23,7 @@ pub enum Step {
 
 impl Directory {
     /// Runs a step, which must be the next one.
-    pub(crate) fn rotate(&mut self, step: Step) -> Result<(), Failure> {
+    pub fn rotate(&mut self, step: Step) -> Result<(), Failure> {
         let (next, word, state) = match self.manifest.rotation {
             Rotation::None => (Step::Add, "add", "no CA rotation is in progress"),
             Rotation::Added => (Step::Reissue, "reissue", "the new CAs have only been added"),

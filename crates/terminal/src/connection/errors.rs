@@ -1,12 +1,46 @@
 //! Turns client errors into messages with a suggested next step.
 
-use tidelog_client::{ConnectFailure, Error, ErrorCode};
+use tidelog_client::{CommitError, ConnectFailure, Error, ErrorCode, ReadError};
 use tidelog_text::{DURATION_UNITS, SIZE_UNITS};
 
 use crate::{Failure, chain};
 
 /// The client's placeholder address for an error that does not come from a specific broker.
 const ANY_BROKER: &str = "any";
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        let failure = Self::new(chain(&error));
+        match error {
+            ReadError::OffsetOutOfRange { .. } => failure
+                .code(Some(ErrorCode::OffsetOutOfRange))
+                .next_step("read from the earliest offset: --from start"),
+            ReadError::Unavailable { .. } => {
+                failure.next_step("check `tidelog cluster health`, then try again")
+            }
+            ReadError::Gap { .. } | ReadError::Corrupt { .. } => {
+                failure.next_step("this indicates corruption or a bug: check the broker logs")
+            }
+            ReadError::Client { partition, source } if source.is_access_denied() => {
+                Self::from(*source).at(|message| format!("{partition} cannot be read: {message}"))
+            }
+            _ => failure,
+        }
+    }
+}
+
+impl From<CommitError> for Failure {
+    fn from(error: CommitError) -> Self {
+        let code: Option<ErrorCode> = error.code();
+        let failure = Self::new(chain(&error)).code(code);
+        failure.next_step(match error {
+            CommitError::Leave(_) => {
+                "this member's partitions are reassigned after the 10 s session timeout"
+            }
+            _ => "records printed since the last commit will be redelivered",
+        })
+    }
+}
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {

@@ -28,19 +28,21 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// How a client secures its connections and authenticates. The default is anonymous plaintext.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    pub(crate) tls: Option<TlsOptions>,
-    pub(crate) login: Option<Login>,
+    /// The TLS settings, or `None` for plaintext.
+    pub tls: Option<TlsOptions>,
+    /// The credential, or `None` to stay anonymous.
+    pub login: Option<Login>,
 }
 
 impl Access {
     /// Returns the access to `target`, and reads its secret.
-    pub(crate) fn to(target: &Target, globals: &Globals) -> Result<Self, Failure> {
+    pub fn to(target: &Target, globals: &Globals) -> Result<Self, Failure> {
         let login = Login::read(globals, target.credentials.as_ref())?;
         Ok(Self { tls: target.tls.clone(), login })
     }
 
     /// Adds the TLS options and the credentials to a client's settings.
-    pub(crate) fn configure(&self, builder: ClientBuilder) -> ClientBuilder {
+    pub fn configure(&self, builder: ClientBuilder) -> ClientBuilder {
         let builder = self.tls.iter().map(TlsOptions::for_client).fold(builder, ClientBuilder::tls);
         self.login.iter().map(Login::for_client).fold(builder, ClientBuilder::credentials)
     }
@@ -116,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_dead_bootstrap_names_every_address() {
-        let mut globals = Globals::for_tests();
+        let mut globals = Globals::for_tests("");
         globals.bootstrap = vec!["127.0.0.1:1".into(), "127.0.0.1:2".into()];
         let failure = crate::block_on(connect(&globals)).map(drop).unwrap_err();
         let text = failure.to_string();

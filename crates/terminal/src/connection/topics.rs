@@ -51,10 +51,11 @@ pub async fn select_partitions(
 }
 
 /// The topic settings that a producer needs.
-pub(crate) struct Limits {
-    pub(crate) partitions: u32,
+#[derive(Debug)]
+pub struct Limits {
+    pub partitions: u32,
     /// The maximum size of a record batch: `max.message.bytes`.
-    pub(crate) message_bytes: Option<usize>,
+    pub message_bytes: Option<usize>,
 }
 
 /// Fetches the topic's current limits.

@@ -82,7 +82,7 @@ impl Output {
     }
 
     /// Whether the output is tab-separated text, which lacks some columns.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub fn is_plain(&self) -> bool {
         self.layout == Layout::Plain
     }
 
@@ -122,7 +122,7 @@ impl Output {
     }
 
     /// Prints a list, which the text formats show as a table with one row of `cells` per item.
-    pub(crate) fn table<T: Serialize>(
+    pub fn table<T: Serialize>(
         &self,
         kind: &'static str,
         items: &[T],

@@ -152,7 +152,7 @@ impl Page {
     }
 
     /// Renders the page for `cut`, `awk` and `while read`: tab-separated and without headings.
-    pub(crate) fn to_plain(&self) -> String {
+    pub fn to_plain(&self) -> String {
         let mut out = String::new();
         for section in &self.sections {
             match section {

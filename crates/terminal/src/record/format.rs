@@ -38,12 +38,7 @@ impl Template {
     ///
     /// # Errors
     /// If writing to `out` fails.
-    pub(crate) fn write(
-        &self,
-        out: &mut impl io::Write,
-        record: &Consumed,
-        zone: Zone,
-    ) -> io::Result<()> {
+    pub fn write(&self, out: &mut impl io::Write, record: &Consumed, zone: Zone) -> io::Result<()> {
         let content = &record.content;
         for part in &self.parts {
             match part {

@@ -19,29 +19,35 @@ pub use splitter::Splitter;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
     /// `None` means no key, which differs from an empty key.
-    pub(crate) key: Option<Bytes>,
+    pub key: Option<Bytes>,
     /// The value; `None` is a tombstone.
-    pub(crate) value: Option<Bytes>,
+    pub value: Option<Bytes>,
     /// The headers in order. Names may repeat.
-    pub(crate) headers: Vec<(String, Option<Bytes>)>,
+    pub headers: Vec<(String, Option<Bytes>)>,
 }
 
 /// A record to produce.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Input {
-    pub(crate) content: Content,
+    /// The key, the value and the headers.
+    pub content: Content,
     /// The partition, if the input specifies one.
-    pub(crate) partition: Option<PartitionId>,
+    pub partition: Option<PartitionId>,
     /// The timestamp, if the input specifies one.
-    pub(crate) timestamp: Option<Timestamp>,
+    pub timestamp: Option<Timestamp>,
 }
 
 /// A record that was read from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumed {
-    pub(crate) topic: TopicName,
-    pub(crate) partition: PartitionId,
-    pub(crate) offset: Offset,
-    pub(crate) timestamp: Timestamp,
-    pub(crate) content: Content,
+    /// The record's topic.
+    pub topic: TopicName,
+    /// Its partition.
+    pub partition: PartitionId,
+    /// Its offset.
+    pub offset: Offset,
+    /// Its timestamp.
+    pub timestamp: Timestamp,
+    /// The key, the value and the headers.
+    pub content: Content,
 }

@@ -8,9 +8,9 @@ use super::LINE_BYTES_MAX;
 
 /// The text of one record, and the line on which it starts.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Document {
-    pub(crate) line: u64,
-    pub(crate) json: Vec<u8>,
+pub struct Document {
+    pub line: u64,
+    pub json: Vec<u8>,
 }
 
 /// Splits lines into [`Document`]s.
@@ -30,7 +30,7 @@ pub struct Splitter {
 impl Splitter {
     /// Processes the next line of input, without its line feed, and returns the JSON records that
     /// the line completes. `number` is its line number.
-    pub(crate) fn push(&mut self, number: u64, line: &[u8]) -> Vec<Document> {
+    pub fn push(&mut self, number: u64, line: &[u8]) -> Vec<Document> {
         let mut documents = Vec::new();
         for (at, &byte) in line.iter().enumerate() {
             if self.depth == 0 && self.skips(number, byte) {
@@ -54,7 +54,7 @@ impl Splitter {
     }
 
     /// Returns the unfinished record or array at the end of the input, for the parser to reject.
-    pub(crate) fn finish(&mut self) -> Option<Document> {
+    pub fn finish(&mut self) -> Option<Document> {
         if self.depth > 0 {
             self.open.json.pop();
             return Some(self.close());

@@ -5,7 +5,7 @@ use tidelog_types::inventory::{Kind, Path, Treatment};
 const INTRODUCTION: &str = "\
 # What a move carries
 
-<!-- Generated from crates/types/src/inventory.rs. Run the tests with UPDATE=1 after changing it. -->
+<!-- Generated from crates/base/types/src/inventory.rs. Run the tests with UPDATE=1 after changing it. -->
 
 After a restore, an import, a copy, a [mirror](mirrors.md)'s promotion or an export of [cluster files](cluster-files.md) succeeds, the target behaves like the source, except for the kinds of state that this table marks as *reset*. Each command names those. See [backup and restore](backup.md) for the procedures.
 

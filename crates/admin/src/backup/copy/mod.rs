@@ -54,8 +54,7 @@ pub(crate) async fn run(globals: &Globals, args: &CopyArgs) -> Result<ExitCode, 
     let mut readers = Readers::check(client, args).await?;
     // A refusal must come before the source stops taking writes.
     Newest::find(client, &source, &placement).await?;
-    let shape =
-        format!("{} by {}", plural(args.partitions.into(), "partition"), placement.hash.name());
+    let shape = format!("{} by {}", plural(args.partitions, "partition"), placement.hash.name());
     let mut records = None;
     if !args.dry_run {
         confirm(

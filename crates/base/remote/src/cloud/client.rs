@@ -1,9 +1,9 @@
 //! Builds the library's client, and builds it again when the credentials change. These calls block.
 
 use std::fs::{self, DirBuilder, Permissions};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;

@@ -188,11 +188,13 @@ impl Reader {
         let serving =
             serving(&cluster, group, start.leader_epoch.map_or(Need::Leader, Need::LeaderSince))?;
         let partition = serving.partition();
+        // A deposed leader would resolve "latest" to an old offset, so a quorum confirms this one.
         let view = fresh_view(&session.core, &cluster, partition).await?;
         let position = start.position.ok_or_else(|| {
             invalid("the start position is missing: set an offset, a time, earliest or latest")
         })?;
         let next = resolve(partition, view, &position, start.isolation).await?;
+        // After an unsafe recovery, the consumer's offset may name another record than before (KIP-320).
         if let (Spec::Offset(_), Some(epoch @ 0..)) = (position, start.previous_epoch) {
             check_history(partition, next, epoch).await?;
         }
@@ -337,6 +339,7 @@ impl Reader {
         bytes_wanted: usize,
         bytes_max: usize,
     ) -> Result<Option<Fetched>, Error> {
+        // An ACL can be revoked while the stream is open, so every read checks it.
         self.session.authorize(Operation::Read, Resource::Topic(self.replica.topic.as_str()))?;
         if !self.is_served() || self.session.core.is_stopping() {
             return Err(self.cluster.not_leader(self.replica.group));
@@ -359,6 +362,7 @@ impl Reader {
         }
         let (mut fetched, next) = self.read_batches(bytes_wanted).await?;
         let bytes = fetched.bytes();
+        // The read has reserved its maximum. Keep only what the response holds.
         fetched.memory.resize(bytes);
         // Ignore `bytes_min` if the read stopped at its size limit or at the reader's end offset:
         // waiting for more records would not make it larger.

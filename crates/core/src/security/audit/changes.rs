@@ -12,7 +12,9 @@ use crate::{Error, Session};
 /// One item of an administrative request.
 #[derive(Clone, Debug)]
 pub struct Change {
+    /// The name of the action, such as `CreateTopic`.
     pub action: &'static str,
+    /// The changed resource, with its type.
     pub resource: String,
     detail: String,
 }
@@ -20,20 +22,17 @@ pub struct Change {
 impl Change {
     /// A change to the resource `name` of type `kind`, such as `Topic`. The name and the detail come
     /// from the client, so they are truncated.
-    pub fn new(
-        action: &'static str,
-        kind: &str,
-        name: impl Display,
-        detail: impl Display,
-    ) -> Self {
+    pub fn new(action: &'static str, kind: &str, name: impl Display, detail: impl Display) -> Self {
         let resource = format!("{kind}:{:.512}", name.to_string());
         Self { action, resource, detail: format!("{:.1024}", detail.to_string()) }
     }
 
+    /// A change to a topic.
     pub fn topic(action: &'static str, name: &str, detail: impl Display) -> Self {
         Self::new(action, "Topic", name, detail)
     }
 
+    /// A change to the cluster.
     pub fn cluster(action: &'static str, detail: impl Display) -> Self {
         Self { resource: "Cluster".to_owned(), ..Self::new(action, "", "", detail) }
     }

@@ -68,6 +68,7 @@ impl Session {
         require_user(&*self.tables_to_change(Operation::Alter).await?, name)
     }
 
+    /// Deletes a user with its tokens, ACLs and quotas. The caller must first hand over the user's routes.
     pub async fn handle_delete_user(
         &self,
         request: DeleteUserRequest,

@@ -10,7 +10,8 @@ use tracing::warn;
 
 use super::gap_crossing::move_groups;
 use super::{names, report, select};
-use crate::link::{self, find};
+use crate::ledger::change;
+use crate::link::find;
 use crate::move_reports::to_proto;
 use crate::omissions::{self, Omission};
 use crate::status;
@@ -52,7 +53,7 @@ pub(super) async fn fail_over(
             &Omission::all(&cluster.machine().ledger(name)),
             &request.topics,
         )?;
-        link::change(cluster, name, MirrorChange::Promote { topics: ids.clone(), gap }).await?;
+        change(cluster, name, MirrorChange::Promote { topics: ids.clone(), gap }).await?;
         warn!(mirror = name, topics = ?names(&machine, &ids), gap, "promoted mirror topics without their source");
     }
     // The leaders forget the exact time of their last fetch with the promotion.

@@ -36,7 +36,7 @@ pub(crate) use self::promote::promote;
 pub(crate) use self::rejoin::rejoin;
 pub(crate) use self::source_side::{export, set_topic_mode};
 pub(crate) use self::verify::verify;
-use crate::link::{self, find};
+use crate::link::find;
 use crate::{omissions, status};
 
 const NAME_BYTES_MAX: usize = 64;
@@ -105,7 +105,7 @@ pub(crate) async fn change(
         session
             .audited(
                 [Change::new(action, "Mirror", name, "")],
-                link::change(&cluster, name, change),
+                crate::ledger::change(&cluster, name, change),
             )
             .await?;
         info!(mirror = name, action, "changed a mirror");

@@ -13,7 +13,8 @@ use tidelog_state::partition::WriteMode;
 use tidelog_types::{ErrorCode, TopicId};
 use tracing::info;
 
-use crate::link::{find, propose};
+use crate::ledger::propose;
+use crate::link::find;
 use crate::source::one_line;
 use crate::{ledger, status};
 

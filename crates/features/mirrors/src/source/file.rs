@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use tidelog_core::config::{self, HostPort};
+use tidelog_core::config::HostPort;
 use tidelog_types::user::ScramMechanism;
 
 /// A source's file, with absolute paths and with the password files read.

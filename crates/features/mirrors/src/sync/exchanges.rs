@@ -13,8 +13,8 @@ use tidelog_queues::{Binding, Destination, Exchange, QualifiedName, QueueId};
 use tidelog_types::inventory::Kind;
 
 use super::Run;
-use super::queues::{SourceQueue, SourceQueues, change, key, name_in};
 use crate::ledger;
+use crate::sync::source_queues::{SourceQueue, SourceQueues, change, key, name_in};
 
 struct Exchanges<'a> {
     run: &'a Run<'a>,

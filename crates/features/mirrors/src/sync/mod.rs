@@ -8,6 +8,7 @@
 //! reports its omissions through a [`Run`], so the same code copies, previews and verifies.
 
 pub(crate) mod acls;
+mod commits;
 pub(crate) mod configs;
 mod exchanges;
 mod horizon;
@@ -21,6 +22,7 @@ pub(crate) mod security;
 pub(crate) mod selection;
 mod share_groups;
 pub(crate) mod source_groups;
+mod source_queues;
 pub(crate) mod subjects;
 pub(crate) mod topics;
 mod uncopied_schemas;

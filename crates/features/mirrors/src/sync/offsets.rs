@@ -3,21 +3,18 @@
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
+use tidelog_core::Error;
 use tidelog_core::features::Internals;
-use tidelog_core::{Error, groups};
 use tidelog_metadata::Section;
-use tidelog_proto::v1::{
-    CopiedOffset, CopyOffsetsRequest, CopyOffsetsResponse, FetchOffsetsRequest,
-};
+use tidelog_proto::v1::{CopiedOffset, FetchOffsetsRequest};
 use tidelog_types::inventory::Kind;
 
+use super::commits::{OFFSETS_PER_COMMAND, send};
 use super::horizon::{Horizon, Logs};
 use super::source_groups::{self, Offsets};
 use super::{Pass, Run, rewinds};
 use crate::ledger;
 use crate::source::{Layout, failed};
-
-pub(super) const OFFSETS_PER_COMMAND: usize = 1_000;
 
 pub(super) async fn copy(
     run: &Run<'_>,
@@ -113,31 +110,6 @@ fn within(source: &Offsets, logs: &Logs, pass: Pass) -> Result<Vec<CopiedOffset>
         }
     }
     Ok(limited)
-}
-
-/// Sends changes to the group's coordinator.
-pub(super) async fn send(
-    run: &Run<'_>,
-    id: &str,
-    offsets: &[CopiedOffset],
-    deleted: &[CopiedOffset],
-) -> Result<CopyOffsetsResponse, Error> {
-    let validate_only = run.pass == Pass::Compare;
-    let request = CopyOffsetsRequest {
-        group_id: id.to_owned(),
-        offsets: offsets.to_vec(),
-        deleted: deleted.to_vec(),
-        validate_only,
-        rewinds: false,
-    };
-    let response = groups::to_coordinator(&run.link.core.own_session(), request).boxed().await?;
-    let scope = run.about(Kind::GroupOffsets);
-    if !response.skipped.is_empty() {
-        scope.differ(format_args!("group {id} keeps its own offsets: {}", response.skipped));
-    } else if validate_only && response.changes > 0 {
-        scope.differ(format_args!("the clusters differ in the offsets of group {id}"));
-    }
-    Ok(response)
 }
 
 #[cfg(test)]

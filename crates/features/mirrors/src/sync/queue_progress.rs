@@ -19,8 +19,8 @@ use tidelog_types::Offset;
 use tidelog_types::inventory::Kind;
 
 use super::horizon::{Horizon, Logs};
-use super::queues::{CONCURRENCY, SourceQueue};
 use super::{Pass, Run};
+use crate::sync::source_queues::{CONCURRENCY, SourceQueue};
 
 type Checkpoints = BTreeMap<u32, QueueCheckpoint>;
 

@@ -10,47 +10,21 @@ use tidelog_core::Error;
 use tidelog_core::features::Internals;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_metadata::{MirrorChange, QueueChange, Section};
-use tidelog_proto::v1::{
-    ExportQueueRequest, ExportToMirrorRequest, ExportedQueue, QueueCheckpoint,
-};
-use tidelog_queues::calls::mirrored::{Definition, ShareConfigs, Topology};
+use tidelog_proto::v1::{ExportQueueRequest, ExportToMirrorRequest, ExportedQueue};
+use tidelog_queues::calls::mirrored::{Definition, Topology};
 use tidelog_queues::calls::native::name_of;
 use tidelog_queues::rights::named_queue;
-use tidelog_queues::{QualifiedName, Queue, QueueAccess, QueueId};
+use tidelog_queues::{Queue, QueueId};
 use tidelog_types::FeatureLevel;
 use tidelog_types::inventory::Kind;
 
 use super::horizon::{self, Logs};
 use super::selection::TopicFilter;
+use super::source_queues::{CONCURRENCY, SourceQueue, SourceQueues, change, key, name_in};
 use super::{Run, exchanges, queue_progress, share_groups};
 use crate::ledger;
 use crate::link::Link;
 use crate::source::{Layout, failed};
-
-pub(super) const CONCURRENCY: usize = 16;
-
-/// What a source has on the copied topics.
-#[derive(Debug, Default)]
-pub(super) struct SourceQueues {
-    pub(super) queues: Vec<SourceQueue>,
-    /// The queues that may exist, but could not be read.
-    pub(super) unread: BTreeSet<QualifiedName>,
-    /// The queues whose topics were not copies when they were listed, with those topics.
-    elsewhere: BTreeMap<QualifiedName, String>,
-    /// The configs of share groups. Empty ones were removed.
-    pub(super) share_groups: BTreeMap<String, ShareConfigs>,
-    /// `None` unless the source exports it.
-    pub(super) topology: Option<Topology>,
-}
-
-#[derive(Debug)]
-pub(super) struct SourceQueue {
-    /// Its id at the source, or 0 if that is unknown.
-    pub(super) id: u64,
-    pub(super) topic: String,
-    pub(super) definition: Definition,
-    pub(super) checkpoints: BTreeMap<u32, QueueCheckpoint>,
-}
 
 pub(super) async fn copy(
     run: &Run<'_>,
@@ -301,35 +275,4 @@ async fn mark_used_topics(run: &Run<'_>, source: &SourceQueues) {
                 .await;
         }
     }
-}
-
-/// Changes the queue, exchange or share group `name`.
-pub(super) async fn change(
-    link: &Link,
-    change: QueueChange,
-    name: &QualifiedName,
-) -> Result<(), Error> {
-    let (action, resource) = match &change {
-        QueueChange::Create(..) => ("CreateQueue", "Queue"),
-        QueueChange::Delete(_) => ("DeleteQueue", "Queue"),
-        QueueChange::CreateExchange(..) => ("CreateExchange", "Exchange"),
-        QueueChange::DeleteExchange(_) => ("DeleteExchange", "Exchange"),
-        QueueChange::Bind(..) | QueueChange::BindAs(..) => ("Bind", "Exchange"),
-        QueueChange::Unbind(..) => ("Unbind", "Exchange"),
-        QueueChange::SetUser(..) => ("SetRouteUser", "Exchange"),
-        QueueChange::ConfigureShareGroup(..) => ("AlterConfigs", "Group"),
-        _ => ("ConfigureQueue", "Queue"),
-    };
-    let audit = Change::new(action, resource, name, format!("mirror={}", link.name));
-    link.core.own_session().queues().change(change, audit).await
-}
-
-/// The ledger's key for a queue or an exchange.
-pub(super) fn key(name: &QualifiedName) -> String {
-    ledger::to_json(&[&*name.namespace, &*name.name])
-}
-
-pub(super) fn name_in(key: &str) -> Option<QualifiedName> {
-    let [namespace, name]: [String; 2] = serde_json::from_str(key).ok()?;
-    Some(QualifiedName::new(&namespace, &name))
 }

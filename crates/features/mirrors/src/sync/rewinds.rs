@@ -16,10 +16,10 @@ use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, MirrorTopic};
 use tokio::time::Instant;
 
 use super::horizon::{Horizon, Logs};
-use super::offsets::{OFFSETS_PER_COMMAND, send};
 use super::source_groups::Offsets;
 use super::{Pass, Run};
 use crate::ledger::{self, Entries};
+use crate::sync::commits::{OFFSETS_PER_COMMAND, send};
 
 /// The pause after an update, for each entry in it. It bounds the load on the metadata log.
 const PAUSE_PER_ENTRY: Duration = Duration::from_millis(20);

@@ -19,7 +19,8 @@ use tidelog_types::schema::SchemaId;
 use super::subjects::{self, Version, Versions};
 use super::{Pass, Run, uncopied_schemas};
 use crate::ledger;
-use crate::link::{Link, propose};
+use crate::ledger::propose;
+use crate::link::Link;
 use crate::source::Registry;
 
 /// What precedes a subject in the ledger if its settings were copied.

@@ -8,7 +8,6 @@ use tidelog_proto::v1::{ExportToMirrorResponse, ExportedMode};
 use tidelog_types::inventory::Kind;
 use tidelog_types::{AUDIT_TOPIC, Offset, TopicId, TopicName};
 
-use super::topics::Planned;
 use super::{Run, pattern};
 use crate::source::Layout;
 
@@ -175,4 +174,27 @@ fn expires(machine: &Machine, copy: TopicId) -> bool {
     let mut queues = machine.queues().on_topic(copy);
     queues.any(|queue| queue.owns_topic && queue.settings.expires_ms.is_some())
         && machine.check_deletable(copy).is_ok()
+}
+
+/// A source topic that the mirror copies.
+#[derive(Debug)]
+pub(crate) struct Planned {
+    pub(crate) name: String,
+    pub(crate) partitions: u32,
+    pub(super) source_id: u128,
+    /// Its copy, if that exists.
+    pub(super) local: Option<TopicId>,
+    /// The configs that differ here.
+    pub(super) configs: Vec<(String, String)>,
+}
+
+impl Planned {
+    pub(super) fn new(
+        name: &str,
+        partitions: u32,
+        source_id: u128,
+        local: Option<TopicId>,
+    ) -> Self {
+        Self { name: name.to_owned(), partitions, source_id, local, configs: Vec::new() }
+    }
 }

@@ -18,9 +18,9 @@ use tidelog_queues::calls::share_groups::CONFIG_DEFAULTS;
 use tidelog_types::inventory::Kind;
 
 use super::configs::{self, Resource};
-use super::queues::{SourceQueue, SourceQueues, change, key};
 use super::{Pass, Run, pattern, source_groups};
 use crate::source::{Layout, check, failed};
+use crate::sync::source_queues::{SourceQueue, SourceQueues, change, key};
 
 /// A group's start offsets in the copied topics.
 type Starts = BTreeMap<String, Vec<ResponsePartition>>;

@@ -14,9 +14,10 @@ use tidelog_types::inventory::Kind;
 use tracing::info;
 
 use super::configs::{self, Resource, differences, is_retention, may_remove_more};
-use super::selection::Selection;
+use super::selection::{Planned, Selection};
 use super::{Run, write_modes};
-use crate::link::{Link, propose};
+use crate::ledger::propose;
+use crate::link::Link;
 use crate::seeds::Seed;
 use crate::source::{Layout, check};
 use crate::{ledger, status};
@@ -25,29 +26,6 @@ use crate::{ledger, status};
 /// this cluster's defaults could remove records that the source keeps.
 const KEEP_ALL: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-
-/// A source topic that the mirror copies.
-#[derive(Debug)]
-pub(crate) struct Planned {
-    pub(crate) name: String,
-    pub(crate) partitions: u32,
-    source_id: u128,
-    /// Its copy, if that exists.
-    local: Option<TopicId>,
-    /// The configs that differ here.
-    configs: Vec<(String, String)>,
-}
-
-impl Planned {
-    pub(super) fn new(
-        name: &str,
-        partitions: u32,
-        source_id: u128,
-        local: Option<TopicId>,
-    ) -> Self {
-        Self { name: name.to_owned(), partitions, source_id, local, configs: Vec::new() }
-    }
-}
 
 pub(super) async fn copy(run: &Run<'_>, layout: &Layout) -> Result<(), Error> {
     let link = run.link;

@@ -16,14 +16,16 @@ use tidelog_state::queue::{Delegator, ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PRE
 use tidelog_types::ErrorCode;
 
 use super::native::{name_of, open};
-use super::route_users::{Maker, may_see_user};
+use super::route_users::may_see_user;
 use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, NewQueue, QueueHandle};
+use crate::calls::maker::Maker;
 use crate::{
     Binding, DeadLetterTarget, Destination, Exchange, QualifiedName, Queue, QueueAccess, QueueId,
     QueueSettings, Start, exchange_resource,
 };
 
+/// Returns a queue's definition, and its progress in one partition.
 pub async fn export(
     session: &Session,
     request: v1::ExportQueueRequest,

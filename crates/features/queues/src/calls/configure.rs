@@ -7,8 +7,8 @@ use tidelog_metadata::{Amendment, QueueChange};
 use tidelog_types::{ErrorCode, FeatureLevel};
 use tokio::time::Instant;
 
-use super::route_users::Maker;
 use super::{Access, QueueHandle, Queues, Response, setting_texts};
+use crate::calls::maker::Maker;
 use crate::{DeadLetterTarget, Queue, QueueSettings, deleted};
 
 impl QueueHandle {

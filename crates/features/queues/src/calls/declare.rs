@@ -15,8 +15,8 @@ use tidelog_types::{ErrorCode, GroupName, TopicId};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::route_users::Maker;
 use super::{Access, QueueHandle, Queues, Response};
+use crate::calls::maker::Maker;
 use crate::rights::Ends;
 use crate::{
     DeadLetterTarget, Overflow, QualifiedName, Queue, QueueSettings, Start, group_name, topic_name,

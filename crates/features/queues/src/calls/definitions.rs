@@ -10,8 +10,8 @@ use tidelog_types::{ErrorCode, TopicName};
 use super::configure::Attempts;
 use super::declare::check_name;
 use super::native::{dead_letter_queue, name_of, name_to_proto, page_start, settings_of};
-use super::route_users::Maker;
 use super::{Access, NewQueue, QueueHandle, Queues, setting_texts};
+use crate::calls::maker::Maker;
 use crate::{DeadLetterTarget, QualifiedName, QueueAccess, QueueSettings, Start};
 
 /// Each queue can have 32 KiB of attributes.

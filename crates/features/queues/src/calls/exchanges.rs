@@ -16,8 +16,8 @@ use tidelog_proto::v1::Record;
 use tidelog_types::ErrorCode;
 
 use super::declare::check_name;
-use super::route_users::Maker;
 use super::{Access, QueueHandle, Queues, Response};
+use crate::calls::maker::Maker;
 use crate::rights::{Ends, Rights};
 use crate::{Binding, Destination, Exchange, QualifiedName, QueueRuntime, exchange_resource};
 

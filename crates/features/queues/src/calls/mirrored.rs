@@ -36,8 +36,11 @@ pub struct Definition {
 /// A source's exchange, with some of its bindings and their users.
 #[derive(Debug)]
 pub struct Declared {
+    /// The exchange's name.
     pub name: QualifiedName,
-    pub(crate) exchange: Exchange,
+    /// Its definition.
+    pub exchange: Exchange,
+    /// Its bindings, each with its user.
     pub bindings: BTreeMap<Binding, Option<Delegator>>,
 }
 
@@ -45,7 +48,9 @@ pub struct Declared {
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct Topology {
     exchanges: Vec<Exported>,
+    /// The configs of each share group.
     pub share_groups: BTreeMap<String, ShareConfigs>,
+    /// The topics of queues that have another user, and so outlive their queues.
     pub used_topics: Vec<String>,
 }
 

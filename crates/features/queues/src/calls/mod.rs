@@ -11,6 +11,7 @@ pub mod definitions;
 mod exchanges;
 mod handle;
 pub mod handover;
+mod maker;
 pub mod mirrored;
 pub mod native;
 mod redrive;

@@ -225,10 +225,12 @@ pub(super) fn settlements_of(
     settlements.into_iter().map(convert).collect()
 }
 
+/// The name in a request. A missing one is empty.
 pub fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
     name.map(|it| QualifiedName::new(&it.namespace, &it.name)).unwrap_or_default()
 }
 
+/// The inverse of [`name_of`].
 pub fn name_to_proto(name: &QualifiedName) -> v1::QueueName {
     v1::QueueName { name: name.name.to_string(), namespace: name.namespace.to_string() }
 }

@@ -1,7 +1,7 @@
 //! A queue's settings as names and texts, which files, the command line and the console share.
 
-use tidelog_state::queue::{Spelling, NAME_BYTES_MAX};
 use tidelog_proto::v1::QueueSetting;
+use tidelog_state::queue::{NAME_BYTES_MAX, Spelling};
 use tidelog_text::{format_millis, parse_duration, parse_size};
 
 use crate::{DeadLetterTarget, Overflow, QueueSettings};
@@ -16,7 +16,9 @@ const ROUTING_KEY: &str = "dead_letter_routing_key";
 /// Lists all settings, so that [`change`] turns the defaults into them.
 pub(super) fn list(mut settings: QueueSettings) -> Vec<QueueSetting> {
     let setting = |name: &str, value| QueueSetting { name: name.to_owned(), value };
-    let mut all = Vec::from_iter(settings.named().into_iter().map(|(name, value)| setting(name, text(value))));
+    let mut all = Vec::from_iter(
+        settings.named().into_iter().map(|(name, value)| setting(name, text(value))),
+    );
     match settings.dead_letter {
         DeadLetterTarget::Queue(queue) => all.push(setting(QUEUE, queue)),
         DeadLetterTarget::Exchange(exchange, key) => {
@@ -47,7 +49,8 @@ pub(super) fn change(
         if let Some(attribute) = name.strip_prefix(ATTRIBUTE_PREFIX) {
             settings.attributes.insert(attribute.to_owned(), value.clone());
         } else if ![QUEUE, EXCHANGE, ROUTING_KEY].contains(&name.as_str()) {
-            let (_, field) = settings.named()
+            let (_, field) = settings
+                .named()
                 .into_iter()
                 .find(|(known, _)| known == name)
                 .ok_or_else(|| unknown(name))?;
@@ -87,7 +90,8 @@ fn dead_letter_target(
 }
 
 fn unknown(name: &str) -> String {
-    let known = Vec::from_iter(QueueSettings::default().named().into_iter().map(|(name, _)| name)).join(", ");
+    let known = Vec::from_iter(QueueSettings::default().named().into_iter().map(|(name, _)| name))
+        .join(", ");
     format!(
         "unknown setting \"{name:.60}\": a queue has {known}, {QUEUE}, {EXCHANGE} and {ROUTING_KEY}"
     )

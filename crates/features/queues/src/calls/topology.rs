@@ -12,7 +12,7 @@ use tidelog_types::ErrorCode;
 use super::Access;
 use super::declare::check_name;
 use super::native::{name_of, name_to_proto, page_start};
-use super::route_users::Maker;
+use crate::calls::maker::Maker;
 use crate::{
     Binding, Destination, Exchange, ExchangeKind, HeaderMatch, QualifiedName, QueueAccess, QueueId,
     exchange_resource,

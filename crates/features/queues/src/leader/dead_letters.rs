@@ -3,7 +3,6 @@
 //! A new leader writes the dead letters again. Each has an id that is derived from its record's
 //! death, so a target with a deduplication window stores it once.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::{FutureExt, ready};
@@ -16,6 +15,7 @@ use tidelog_state::queue::{DeathReason, Entry, EntryState};
 use tidelog_types::{Offset, PartitionId, Timestamp, queue};
 
 use super::Context;
+use super::letter::Letter;
 use super::targets::{discount_keys, targets};
 use crate::headers::HISTORY;
 use crate::relay::publisher::{Published, publish};
@@ -28,17 +28,6 @@ const DEATHS_MAX: usize = 8;
 pub(super) struct Letters {
     pub(super) queue: Arc<Queue>,
     pub(super) letters: Vec<(Letter, Record)>,
-}
-
-/// The dead letter of one record.
-pub(super) struct Letter {
-    pub(super) offset: Offset,
-    pub(super) entry: Entry,
-    /// The targets that have the letter. Another one may have refused it.
-    pub(super) copies: BTreeSet<QueueId>,
-    pub(super) is_set_aside: bool,
-    /// See [`Stored::unvouched`](super::stored::Stored::unvouched).
-    pub(super) unvouched: Option<Timestamp>,
 }
 
 /// The result of [`Letters::write`].

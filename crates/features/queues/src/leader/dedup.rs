@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tidelog_core::features::{Internals, Validation};
 use bytes::Bytes;
 use prost::Message;
+use tidelog_core::features::Validation;
 use tidelog_core::gate::{self, Decided, Turn};
 use tidelog_core::partition::headers::header;
 use tidelog_core::partition::{self, Need, Writer, resolve, serving};

@@ -19,8 +19,9 @@ use tracing::warn;
 
 use super::Context;
 use super::active::ActiveQueue;
-use super::dead_letters::{Letter, Letters, Written};
+use super::dead_letters::{Letters, Written};
 use super::records::IfRemote;
+use crate::leader::letter::Letter;
 use crate::{QueueId, QueueRuntime, digest};
 
 /// The most records and bytes that are being dead-lettered at once, per queue.

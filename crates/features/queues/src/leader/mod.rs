@@ -33,6 +33,7 @@ mod idle;
 mod lanes;
 mod leasing;
 mod length;
+mod letter;
 mod position;
 mod progress;
 mod records;

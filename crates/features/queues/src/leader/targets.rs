@@ -12,9 +12,9 @@ use tidelog_state::queue::DeathReason;
 use tidelog_types::{ErrorCode, Timestamp};
 
 use super::Context;
-use super::dead_letters::Letter;
 use crate::calls::{Traced, routing_keys, trace};
 use crate::headers::{UNVERIFIED, has_routing_keys};
+use crate::leader::letter::Letter;
 use crate::rights::{Rights, named_queue};
 use crate::{CC, DeadLetterTarget, Death, EXCHANGE, Queue, ROUTING_KEY, deaths, topic_name};
 

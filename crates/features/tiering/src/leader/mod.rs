@@ -30,7 +30,7 @@ mod sweep;
 mod upload;
 
 use std::collections::BTreeSet;
-use std::ops::{Deref, Range};
+use std::ops::Range;
 
 use futures_util::FutureExt;
 use tidelog_metadata::TierMode;

@@ -35,7 +35,7 @@ const FILES: [u32; 2] = [1, 8];
 
 /// Arguments of `tidelog bench disk`.
 #[derive(Args, Debug)]
-pub(crate) struct DiskArgs {
+pub struct DiskArgs {
     /// Directory on the disk to measure [default: the system's temporary directory]
     #[arg(long)]
     dir: Option<PathBuf>,

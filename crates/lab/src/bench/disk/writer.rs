@@ -51,7 +51,7 @@ impl Shape {
 
 /// Arguments of the hidden command.
 #[derive(Args, Debug)]
-pub(crate) struct WriterArgs {
+pub struct WriterArgs {
     /// Directory to create for this process's files
     #[arg(long)]
     dir: PathBuf,

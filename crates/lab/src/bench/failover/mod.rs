@@ -50,7 +50,7 @@ const LAG_ENTRIES_MAX: u64 = 64;
 
 /// Arguments of `tidelog bench failover`.
 #[derive(Args, Debug)]
-pub(crate) struct FailoverArgs {
+pub struct FailoverArgs {
     /// Number of leader failures to measure
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rounds: u32,

@@ -24,7 +24,7 @@ use super::quantity::{self, Unit};
 
 /// Arguments of `tidelog bench partitions`.
 #[derive(Args, Debug)]
-pub(crate) struct PartitionsArgs {
+pub struct PartitionsArgs {
     /// Number of partitions, each with three replicas
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     count: u32,

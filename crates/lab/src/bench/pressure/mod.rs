@@ -29,7 +29,7 @@ use crate::local::LocalCluster;
 
 /// Arguments of `tidelog bench pressure`.
 #[derive(Args, Debug)]
-pub(crate) struct PressureArgs {
+pub struct PressureArgs {
     /// Number of times to run each competing workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,

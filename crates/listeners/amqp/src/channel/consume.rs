@@ -18,9 +18,6 @@ use crate::arguments::consumer_timeout;
 use crate::fault::Fault;
 use crate::message::Outgoing;
 
-/// How long a client may keep a message without acking it by default, as in RabbitMQ.
-pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-
 /// The most messages that wait for the socket, for a consumer that does not ack.
 const AUTO_ACK_WINDOW: usize = 1_000;
 

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::consume::Consuming;
-pub(crate) use self::consume::{ACK_TIMEOUT, channel_of_consumer};
+pub(crate) use self::consume::channel_of_consumer;
 pub(crate) use self::publish::Published;
 use self::publish::Publishing;
 use self::routed::Address;
@@ -29,6 +29,7 @@ use self::transaction::Transaction;
 use crate::fault::Fault;
 use crate::handshake::Opened;
 use crate::transaction_memory::{TransactionBudgets, TransactionMemory};
+pub(crate) use crate::transport::ACK_TIMEOUT;
 use crate::transport::Outbox;
 
 /// The pseudo-queue of RabbitMQ's direct reply-to.

@@ -2,15 +2,17 @@
 
 use tidelog_listener::{Error, invalid};
 use tidelog_proto::v1;
+use tidelog_queues::QueueCalls;
 use tidelog_types::ErrorCode;
 use tidelog_types::acl::{
     Acl, AclOperation, CLUSTER_NAME, PatternType, Permission, ResourceType, WILDCARD,
 };
 
-use crate::call::{Call, Outcome, Params, Reply};
+use crate::call::{Call, Outcome, Reply};
 use crate::command::Command;
 use crate::form::{Field, Form};
 use crate::format;
+use crate::params::Params;
 
 const USERS: &str = "/operations/users";
 const ACLS: &str = "/operations/acls";

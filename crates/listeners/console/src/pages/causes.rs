@@ -1,6 +1,7 @@
 //! The causal tree of an event.
 
 use serde_json::json;
+use tidelog_causes::CauseCalls;
 use tidelog_proto::v1::{RecordPosition, TraceEventRequest, TracedEvent};
 use tidelog_types::event;
 

@@ -5,14 +5,14 @@ use prost::Message;
 use serde_json::{Value, json};
 use tidelog_listener::{Error, Session, invalid};
 use tidelog_proto::v1::{self, ExchangeBinding, ExchangeDefinition};
-use tidelog_queues::{ExchangeKind, QualifiedName, QueueAccess};
+use tidelog_queues::{ExchangeKind, QualifiedName, QueueAccess, QueueCalls};
 use tidelog_types::ErrorCode;
 
-use super::queues::{command, location, named};
 use crate::call::{Call, Outcome, Reply};
 use crate::command::Command;
 use crate::form::{Field, Form};
 use crate::format;
+use crate::pages::queue_names::{command, location, named};
 
 pub(crate) async fn list(call: &Call) -> Outcome {
     let (rows, pager) =

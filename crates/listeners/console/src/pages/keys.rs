@@ -2,13 +2,15 @@
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use serde_json::{Value, json};
+use tidelog_keys::KeyCalls;
 use tidelog_listener::{Error, Session, invalid};
 use tidelog_proto::v1::{KeyHistoryRequest, KeyRecord, KeyScanRequest};
 use tidelog_types::event::Envelope;
 
 use super::topics::{find, summary};
-use crate::call::{Call, Outcome, PAGE_ROWS, Reply};
+use crate::call::{Call, Outcome, Reply};
 use crate::command::Command;
+use crate::params::PAGE_ROWS;
 use crate::records::{decode, view};
 
 pub(crate) async fn list(call: &Call) -> Outcome {

@@ -1,6 +1,7 @@
 //! The mirrors and their topics.
 
 use serde_json::json;
+use tidelog_mirrors::MirrorCalls;
 use tidelog_proto::v1;
 
 use crate::call::{Call, Outcome, Reply};

@@ -13,6 +13,7 @@ pub(crate) mod overview;
 pub(crate) mod produce;
 pub(crate) mod publish;
 pub(crate) mod queue_changes;
+mod queue_names;
 mod queue_records;
 pub(crate) mod queues;
 pub(crate) mod records;

@@ -5,10 +5,10 @@ use tidelog_listener::invalid;
 use tidelog_queues::{QualifiedName, QueueAccess};
 
 use super::exchanges::find;
-use super::queues::location;
 use crate::call::{Call, Outcome, Reply};
 use crate::form::{Field, Form};
 use crate::notices::Notice;
+use crate::pages::queue_names::location;
 
 pub(crate) async fn form(call: &Call) -> Outcome {
     find(call).await?;

@@ -3,12 +3,15 @@
 use serde_json::json;
 use tidelog_listener::Error;
 use tidelog_proto::v1;
+use tidelog_queues::QueueCalls;
 
-use super::queues::{command, describe, location, named, unfinished};
+use super::queues::describe;
 use crate::call::{Call, Outcome, Reply};
 use crate::command::Command;
 use crate::form::{Field, Form};
 use crate::format;
+use crate::pages::queue_names::{command, location, named};
+use crate::pages::queue_records::unfinished;
 
 pub(crate) async fn create_form(_: &Call) -> Outcome {
     Form::new("Create queue", "Create", "/queues")

@@ -7,7 +7,6 @@ use tidelog_proto::v1::{DescribeQueueResponse, Record};
 use tidelog_queues::header;
 use tidelog_types::queue;
 
-use super::queues::unfinished;
 use crate::offsets::{self, START};
 use crate::records::page::{Order, ToRow, read_page};
 use crate::records::view;
@@ -71,4 +70,8 @@ fn letter_row(partition: u32, offset: i64, record: &Record) -> Value {
         row[field] = view::preview(header(record, name).map(|it| &it[..]), 300)["text"].take();
     }
     row
+}
+
+pub(super) fn unfinished(queue: &DescribeQueueResponse) -> u64 {
+    queue.partitions.iter().map(|it| it.ready + it.leased + it.delayed).sum()
 }

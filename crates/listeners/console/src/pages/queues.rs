@@ -7,16 +7,18 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tidelog_listener::{Error, Session, invalid};
 use tidelog_proto::v1::{self, DescribeQueueResponse, QueueName, QueuePartition, QueueSummary};
-use tidelog_queues::{Access, QualifiedName, QueueAccess, QueueHandle};
+use tidelog_queues::{Access, QualifiedName, QueueAccess, QueueCalls, QueueHandle};
 use tidelog_types::ErrorCode;
 use tidelog_types::queue::DropReason;
 use tokio::time::{Instant, timeout};
 
+use super::queue_names::{command, location, named};
+use super::queue_records::unfinished;
 use super::{connections, exchanges, queue_records};
-use crate::call::{Call, Outcome, PAGE_ROWS, Reply, section};
+use crate::call::{Call, Outcome, Reply, section};
 use crate::chart::trend;
-use crate::command::Command;
 use crate::format;
+use crate::params::PAGE_ROWS;
 
 /// How long a page waits for a queue's counts. A queue without a leader would take much longer.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -153,23 +155,6 @@ pub(crate) async fn redrive(call: &Call) -> Outcome {
     Reply::done(location(call, "/queue"), message, &command(call, "queue redrive"))
 }
 
-/// The URL of a page about the queue or exchange that the request names.
-pub(super) fn location(call: &Call, path: &str) -> String {
-    format!("{path}?{}", call.params.query(&["name", "namespace"]))
-}
-
-/// A command for the queue or exchange that the request names.
-pub(super) fn command(call: &Call, words: &str) -> Command {
-    Command::new(words, call.params.text("name")).option("namespace", call.params.text("namespace"))
-}
-
-pub(super) fn named(call: &Call) -> QueueName {
-    QueueName {
-        name: call.params.text("name").to_owned(),
-        namespace: call.params.text("namespace").to_owned(),
-    }
-}
-
 pub(super) async fn describe(
     session: &Session,
     queue: Option<QueueName>,
@@ -200,10 +185,6 @@ async fn dead_letters(
 ) -> Result<Option<DescribeQueueResponse>, Error> {
     let Some(name) = dead_letter_queue(summary) else { return Ok(None) };
     describe(session, Some(name)).await.map(Some)
-}
-
-pub(super) fn unfinished(queue: &DescribeQueueResponse) -> u64 {
-    queue.partitions.iter().map(|it| it.ready + it.leased + it.delayed).sum()
 }
 
 fn counts(partitions: &[QueuePartition]) -> Value {

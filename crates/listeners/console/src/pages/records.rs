@@ -12,9 +12,10 @@ use tidelog_proto::v1::{Record, TopicDescription};
 use tidelog_types::ErrorCode;
 
 use super::topics::{find, summary};
-use crate::call::{Call, Outcome, PAGE_ROWS, Reply};
+use crate::call::{Call, Outcome, Reply};
 use crate::command::Command;
 use crate::offsets::{self, END, Ranges, START};
+use crate::params::PAGE_ROWS;
 use crate::records::page::{Order, ToRow, read_page};
 use crate::records::scan::{self, Filter, Mode};
 use crate::records::{decode, read, view};

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use tidelog_proto::v1::{DescribeRemoteRequest, RemotePartition, RemoteTopic};
+use tidelog_tiering::TieringCalls;
 
 use crate::call::{Call, Outcome, Reply};
 

@@ -59,12 +59,11 @@ async fn lines(registry: &Registry<'_>, old: &Version, new: &Version) -> Result<
     let old = registry.with_parsed(&old.schema, Schema::pretty).await?;
     let lines = registry.with_parsed(&new.schema, move |new| diff(&old, &new.pretty())).await?;
     let line = |line| match line {
-        DiffLine::Added(text) => Some(json!(["added", text])),
-        DiffLine::Removed(text) => Some(json!(["removed", text])),
-        DiffLine::Same(text) => Some(json!(["same", text])),
-        _ => None,
+        DiffLine::Added(text) => json!(["added", text]),
+        DiffLine::Removed(text) => json!(["removed", text]),
+        DiffLine::Same(text) => json!(["same", text]),
     };
-    Ok(lines.into_iter().filter_map(line).collect())
+    Ok(lines.into_iter().map(line).collect())
 }
 
 fn version_json(version: &Version) -> Value {

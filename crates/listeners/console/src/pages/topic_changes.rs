@@ -12,11 +12,12 @@ use tidelog_text::convert_units;
 
 use super::queues;
 use super::topics::{all_configs, find, summary};
-use crate::call::{Call, Outcome, PAGE_ROWS, Reply, first_error};
+use crate::call::{Call, Outcome, Reply, first_error};
 use crate::command::Command;
 use crate::form::{Field, Form};
 use crate::format;
 use crate::offsets::{self, START};
+use crate::params::PAGE_ROWS;
 
 pub(crate) async fn create_form(_: &Call) -> Outcome {
     Ok(Reply::Page("new_topic.html", json!({})))

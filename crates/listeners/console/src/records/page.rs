@@ -10,9 +10,9 @@ use tidelog_proto::v1::{Isolation, Record};
 use tidelog_types::Offset;
 
 use super::read_decoded;
-use crate::call::PAGE_ROWS;
 use crate::offsets;
 use crate::offsets::Ranges;
+use crate::params::PAGE_ROWS;
 
 /// How many partitions are read at once.
 const READS_MAX: usize = 8;

@@ -19,8 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{read_decoded, view};
-use crate::call::{Call, Outcome, PAGE_ROWS, Params, Reply};
+use crate::call::{Call, Outcome, Reply};
 use crate::offsets::{self, Ranges, START};
+use crate::params::{PAGE_ROWS, Params};
 use crate::render;
 
 /// The matches after which a search stops. The user can continue it.

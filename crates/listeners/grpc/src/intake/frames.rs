@@ -4,7 +4,7 @@
 //! preface (24) | frames of: length u24 | type u8 | flags u8 | stream u32 | payload
 //! ```
 
-use crate::connection::PREFACE_BYTES;
+use crate::intake::PREFACE_BYTES;
 
 const HEAD_BYTES: usize = 9;
 const DATA: u8 = 0;

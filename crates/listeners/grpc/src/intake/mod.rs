@@ -33,6 +33,9 @@ use tonic::body::Body;
 
 use self::frames::{FrameScanner, data_cost};
 
+/// The length of the preface that an HTTP/2 client sends first (RFC 9113, 3.4).
+pub(crate) const PREFACE_BYTES: usize = 24;
+
 /// A frame up to this size, and this much unread data, are part of a connection's own cost.
 const FREE_BYTES: usize = 8 << 10;
 

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
-use crate::connection::PREFACE_BYTES;
+use crate::intake::PREFACE_BYTES;
 
 const MIB: usize = 1 << 20;
 

@@ -15,9 +15,7 @@ use tidelog_listener::kafka_groups::{Client, MemberRef};
 use tidelog_types::{ErrorCode, Kind};
 
 use crate::Context;
-pub(crate) use admin::{
-    consumer_group_describe, delete_groups, describe_groups, list_groups,
-};
+pub(crate) use admin::{consumer_group_describe, delete_groups, describe_groups, list_groups};
 pub(crate) use classic::{heartbeat, join_group, leave_group, sync_group};
 pub(crate) use consumer::consumer_group_heartbeat;
 pub(crate) use find::find_coordinator;

@@ -13,7 +13,7 @@ use tidelog_types::{ErrorCode, FeatureLevel, Timestamp};
 use super::ShareGroup;
 use crate::calls::Response;
 use crate::calls::configure::Attempts;
-use crate::calls::route_users::Maker;
+use crate::calls::maker::Maker;
 use crate::{QueueSettings, Start};
 
 const RESET: &str = "share.auto.offset.reset";

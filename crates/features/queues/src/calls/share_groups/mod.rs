@@ -16,7 +16,7 @@ use tidelog_core::coordinator::not_coordinator;
 use tidelog_core::features::Internals;
 use tidelog_core::request::{at_most, group_name};
 use tidelog_core::security::audit::changes::Change;
-use tidelog_core::{Error, Limit, Session, limits};
+use tidelog_core::{Error, Limit, limits};
 use tidelog_metadata::QueueChange;
 use tidelog_state::queue::SHARE_NAMESPACE_PREFIX;
 use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
