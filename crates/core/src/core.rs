@@ -73,7 +73,7 @@ pub struct Core {
     /// The sessions of consumer group members.
     pub(crate) sessions: Opaque<Sessions>,
     /// The measured lag of consumer groups.
-    pub lags: Opaque<Lags>,
+    pub(crate) lags: Opaque<Lags>,
     pub(crate) stop_reservation: StopReservation,
     /// The tasks that finish decided transactions.
     pub(crate) completions: Opaque<Completions>,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tidelog_metadata::{ContentRules, Machine};
+use tidelog_metadata::{ContentRules, Machine, SecurityTables};
 use tidelog_proto::v1::ReportAvailabilityResponse;
 use tidelog_remote::Bucket;
 use tidelog_state::queue::Delegator;
@@ -18,6 +18,7 @@ use tidelog_types::{FeatureLevel, TopicName};
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::groups::coordinator::Lags;
 use crate::partition::AppendError;
 use crate::{Core, Error, Session};
 
@@ -95,6 +96,15 @@ pub trait Internals {
     /// The cluster, if there is one, even if it does not serve yet.
     fn running(&self) -> Option<Arc<Cluster>>;
 
+    /// The users, tokens, ACLs and quotas.
+    ///
+    /// # Errors
+    /// A retriable error until the broker has caught up with the metadata.
+    fn security_tables(&self) -> Result<Arc<SecurityTables>, Error>;
+
+    /// The measured lag of the consumer groups that this broker coordinates.
+    fn lags(&self) -> &Lags;
+
     /// The state of the feature that has this type.
     fn runtime<T: Any>(&self) -> &T;
 
@@ -109,7 +119,7 @@ pub trait Internals {
     fn delegated_session(self: &Arc<Self>, delegator: &Delegator) -> Session;
 }
 
-// Each method but `runtime` calls the one of the same name that only this crate can see.
+// `Self::` calls the inherent method of the same name, which only this crate can see.
 impl Internals for Core {
     fn cluster(&self) -> Result<Arc<Cluster>, Error> {
         Self::cluster(self)
@@ -117,6 +127,14 @@ impl Internals for Core {
 
     fn running(&self) -> Option<Arc<Cluster>> {
         Self::running(self)
+    }
+
+    fn security_tables(&self) -> Result<Arc<SecurityTables>, Error> {
+        Self::security_tables(self)
+    }
+
+    fn lags(&self) -> &Lags {
+        &self.lags
     }
 
     fn runtime<T: Any>(&self) -> &T {

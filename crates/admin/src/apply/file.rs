@@ -31,7 +31,7 @@ use crate::exchange::spec::ExchangeSpec;
 /// A topic as declared in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Declared {
-    pub name: TopicName,
+    pub(super) name: TopicName,
     /// The line of the topic's name, for error messages.
     pub(super) location: Location,
     pub(super) partitions: Option<u32>,

@@ -18,7 +18,7 @@ const DESCRIBES_IN_FLIGHT: usize = 16;
 /// A queue's name and settings.
 #[derive(Debug, Serialize)]
 pub(super) struct Definition {
-    pub queue: String,
+    queue: String,
     namespace: String,
     topic: String,
     group: String,

@@ -161,7 +161,7 @@ crate::calls! {
         = Self::handle_alter_topic_defaults, Admin;
 }
 
-// These calls audit their changes themselves too.
+// Closing a connection audits that itself too.
 crate::calls! {
     impl Session with run;
     /// Lists the connections of all brokers.

@@ -126,7 +126,7 @@ impl Core {
     }
 
     /// The security tables. Fails with a retriable error until the broker has caught up.
-    pub fn security_tables(&self) -> Result<Arc<SecurityTables>, crate::Error> {
+    pub(crate) fn security_tables(&self) -> Result<Arc<SecurityTables>, crate::Error> {
         let tables = self.security.tables.borrow().clone();
         tables
             .ok_or_else(|| self.unavailable("starting, and has not loaded its users and ACLs yet"))

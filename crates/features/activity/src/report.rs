@@ -27,7 +27,7 @@ pub(crate) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse
         tokio::task::consume_budget().await;
     }
     let (measured, now, latencies) =
-        (core.lags.latest(), core.now(), core.counters.produce_times.now());
+        (core.lags().latest(), core.now(), core.counters.produce_times.now());
     let groups = measured.topics().map(|(group, lag)| ActivityOfGroup {
         group_id: group.to_string(),
         topic: lag.topic.clone(),

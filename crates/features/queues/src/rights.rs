@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::config::{AuthorizationMode, CertificatePrincipal, SecurityConfig};
+use tidelog_core::features::Internals;
 use tidelog_core::security::policy::{Action, Subject, decide, is_admin};
 use tidelog_core::{Core, Error};
 use tidelog_metadata::{Machine, RouteRef, SecurityTables};

@@ -27,7 +27,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
     pub(crate) core: Arc<Core>,
-    pub cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<Cluster>,
     pub(crate) bucket: Arc<Bucket>,
 }
 

@@ -39,7 +39,7 @@ const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) core: Arc<Core>,
-    pub cluster: Arc<Cluster>,
+    pub(crate) cluster: Arc<Cluster>,
     pub(crate) queue: Arc<Queue>,
     pub(crate) partition: u32,
     /// The account of the caller.
