@@ -136,9 +136,10 @@ async fn unsynced_writes_are_trusted_only_while_the_file_system_stays_mounted() 
     let bootstrap = stage.cluster.bootstrap().join(",");
     run(&["topic", "create", "t", "-c", "durability=replicated", "-b", &bootstrap]).succeeded();
     let log = stage.cluster.broker(1).log().to_owned();
-    for (script, is_trusted) in
-        [("true".to_owned(), true), (format!("umount image; {mount}"), false)]
-    {
+    // A mount namespace that another test has created meanwhile would keep the file system mounted.
+    // Removing the mount point unmounts it there too.
+    let remount = format!("umount image; rmdir '{0}'; mkdir '{0}'; {mount}", data.0.display());
+    for (script, is_trusted) in [("true".to_owned(), true), (remount, false)] {
         run_with(&["produce", "t", "-b", &bootstrap], b"record\n").succeeded();
         stage.cluster.kill_all().unwrap();
         shell(&script, stage.dir());
