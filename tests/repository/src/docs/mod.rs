@@ -32,6 +32,21 @@ fn every_documented_command_line_is_valid() {
 }
 
 #[test]
+fn every_documented_image_has_this_version() {
+    let mut tags = Vec::new();
+    for page in pages::all().iter().filter(|page| page.path.starts_with("docs/deploy/")) {
+        let texts = ["tag: ", "tidelog:"].into_iter().flat_map(|key| page.text.split(key).skip(1));
+        let words =
+            texts.filter_map(|text| text.split(|c: char| c != '.' && !c.is_ascii_digit()).next());
+        let versions = words.filter(|word| word.matches('.').count() == 2);
+        tags.extend(versions.map(|version| (page.path.clone(), version.to_owned())));
+    }
+    assert!(tags.len() > 3, "{tags:?}");
+    tags.retain(|(_, version)| version != env!("CARGO_PKG_VERSION"));
+    assert_eq!(tags, []);
+}
+
+#[test]
 fn every_documented_configuration_key_exists() {
     let known = Known::read();
     let errors: Vec<String> =
