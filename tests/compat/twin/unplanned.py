@@ -8,6 +8,8 @@ from contextlib import suppress
 from functools import partial
 from random import Random
 
+from harness.processes import wait_until
+
 from . import groups, queues, records, topics
 from .experiment import in_parallel
 from .paths import ClusterRestore
@@ -45,6 +47,8 @@ class Tail:
         for index in range(3):
             self._send(f"early{index}")
         queues.reject(tenant, None, "late")
+        # A dead letter that commits after the flush would make the backup's complete time earlier.
+        wait_until(lambda: self._read("late.dlq"), "the dead letter")
         groups.commit_at(tenant, "late", "late", 0, 0)
         self._backed_up = self._read("log")
         self._uploaded = {role: self._read(role) for role in ROLES}
