@@ -132,3 +132,16 @@ async fn any_responsive_broker_serves_cluster_and_health() {
     let health = admin.health().await.unwrap();
     assert_eq!((health.status, health.dead_brokers), (HealthStatus::Degraded, vec![BrokerId(3)]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_older_release_needs_a_second_call_for_its_health() {
+    let cluster = Cluster::start(3);
+    let builder = cluster.client().request_timeout(Duration::from_secs(2));
+    let admin = builder.connect().await.unwrap().admin();
+    cluster.world.change(|state| state.starting_calls = 1_000_000);
+    assert_eq!(admin.health().await.unwrap().status, HealthStatus::Degraded);
+
+    // Its report may be wrong, so the client must not repeat it unchecked.
+    cluster.world.change(|state| state.is_older_release = true);
+    assert!(admin.health().await.unwrap_err().is_retriable());
+}

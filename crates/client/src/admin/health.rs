@@ -244,10 +244,11 @@ impl Admin {
             Err(error) if error.is_retriable() => uninformed.get().cloned().ok_or(error)?,
             response => response?,
         };
+        let is_older_release = response.feature_level == 0;
         let mut health = Health::from_proto(ANY_BROKER, response)?;
         // Without a controller the cluster is unavailable anyway, and describing it could wait for
         // it to form.
-        if health.controller.is_some() && self.is_being_raised().await {
+        if is_older_release && health.controller.is_some() && self.is_being_raised().await? {
             health.status = HealthStatus::Unavailable;
             health.summary = format!(
                 "broker {} is running an older version, and must be started with this one",
@@ -259,12 +260,11 @@ impl Admin {
 
     /// Whether upgraded brokers are waiting for the others. A broker of an older release cannot
     /// tell, and reports such a cluster as healthy.
-    async fn is_being_raised(&self) -> bool {
-        self.cluster().await.is_ok_and(|cluster| {
-            let mut builds = cluster.brokers.iter().filter_map(|broker| broker.software.as_ref());
-            cluster.feature_level < FeatureLevel::SERVES_FROM
-                && builds.any(|software| !software.levels.is_older_release())
-        })
+    async fn is_being_raised(&self) -> Result<bool, Error> {
+        let cluster = self.cluster().await?;
+        let mut builds = cluster.brokers.iter().filter_map(|broker| broker.software.as_ref());
+        Ok(cluster.feature_level < FeatureLevel::SERVES_FROM
+            && builds.any(|software| !software.levels.is_older_release()))
     }
 }
 

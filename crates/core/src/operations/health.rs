@@ -82,7 +82,9 @@ impl Session {
                 let health = with_tls_problems(health_of(&cluster, problems).await, &self.core.tls);
                 let health = with_replacements(&self.core, &cluster, health);
                 let warnings = self.core.security_warnings();
-                ClusterHealthResponse { warnings, ..self.with_outages(&cluster, health).await }
+                let feature_level = cluster.machine().feature_level().0;
+                let health = self.with_outages(&cluster, health).await;
+                ClusterHealthResponse { warnings, feature_level, ..health }
             }
         })
     }

@@ -729,6 +729,9 @@ pub struct ClusterHealthResponse {
     /// for disk space. At most 20.
     #[prost(string, repeated, tag = "26")]
     pub storage_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The cluster's feature level. It is 0 if the broker does not serve yet, or is older than 0.3.0.
+    #[prost(uint32, tag = "27")]
+    pub feature_level: u32,
 }
 /// BrokerReplacement is the state of a broker that has lost its disk.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

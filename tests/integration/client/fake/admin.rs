@@ -121,6 +121,8 @@ impl AdminService for Broker {
             status: v1::HealthStatus::Degraded.into(),
             summary: "broker 3 is down".to_owned(),
             dead_broker_ids: vec![3],
+            controller_id: Some(1),
+            feature_level: if self.world.state().is_older_release { 0 } else { 27 },
             ..v1::ClusterHealthResponse::default()
         }))
     }

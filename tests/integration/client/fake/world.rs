@@ -60,6 +60,8 @@ pub(crate) struct State {
     /// The number of topics that `DescribeTopics` calls have named.
     pub(crate) topics_described: u32,
     pub(crate) controller: u32,
+    /// Whether the brokers report their health as release 0.2.0 does.
+    pub(crate) is_older_release: bool,
     /// Whether all fetches fail with a retriable error.
     pub(crate) unreadable: bool,
     /// The number of offset lookups to fail with a retriable error.
