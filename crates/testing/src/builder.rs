@@ -4,9 +4,9 @@ use std::io;
 
 use tempfile::TempDir;
 use tidelog_broker::Config;
+use tidelog_broker::config::ports::free_ports;
 use tidelog_broker::config::{ByteSize, HostPort, InitialBroker, KafkaConfig};
 use tidelog_types::BrokerId;
-use tokio::net::TcpListener;
 
 use crate::running::Running;
 use crate::secrets::Secrets;
@@ -88,7 +88,7 @@ impl Builder {
         let dir = tempfile::tempdir()?;
         let secrets = self.secure.then(|| Secrets::create(dir.path())).transpose()?;
         let mut slots = Vec::new();
-        for mut config in configs(self.brokers, self.kafka, &dir).await? {
+        for mut config in configs(self.brokers, self.kafka, &dir)? {
             if let Some(secrets) = &secrets {
                 secrets.secure(&mut config)?;
             }
@@ -108,8 +108,8 @@ impl Builder {
 
 /// Returns the configuration of each broker. Thread pools and caches are small, because the brokers
 /// share one process.
-async fn configs(brokers: u32, kafka: bool, dir: &TempDir) -> io::Result<Vec<Config>> {
-    let ports = free_ports(brokers as usize * LISTENERS).await?;
+fn configs(brokers: u32, kafka: bool, dir: &TempDir) -> io::Result<Vec<Config>> {
+    let ports = free_ports(brokers as usize * LISTENERS)?;
     let at = |id: u32, listener: usize| HostPort {
         host: "127.0.0.1".to_owned(),
         port: ports[(id as usize - 1) * LISTENERS + listener],
@@ -134,14 +134,4 @@ async fn configs(brokers: u32, kafka: bool, dir: &TempDir) -> io::Result<Vec<Con
         config
     };
     Ok((1..=brokers).map(config).collect())
-}
-
-/// Finds free ports and releases them again. Brokers use fixed ports so that they keep their
-/// addresses across restarts.
-async fn free_ports(count: usize) -> io::Result<Vec<u16>> {
-    let mut held = Vec::new();
-    for _ in 0..count {
-        held.push(TcpListener::bind("127.0.0.1:0").await?);
-    }
-    held.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
 }

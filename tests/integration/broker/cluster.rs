@@ -1,10 +1,13 @@
 //! A test cluster whose brokers run in this process on free loopback ports.
+//!
+//! `tidelog-testing` hides what these tests need: each broker's own configuration, its `Broker`, an
+//! environment with a faulty network or disk, and brokers that never become ready.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tidelog_broker::config::ports::free_ports;
 use tidelog_broker::config::{ByteSize, Config, HostPort, InitialBroker, Span};
 use tidelog_broker::{Broker, Environment};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
@@ -35,25 +38,6 @@ pub(crate) struct Cluster {
     pub(crate) seats: Vec<Seat>,
 }
 
-/// Finds free ports for listeners that are bound again after a restart. They are below the
-/// ephemeral range, so an outgoing connection cannot take one while its broker is down.
-pub(crate) async fn free_ports(count: usize) -> Vec<u16> {
-    const FROM: u32 = 10_000;
-    const SPAN: u32 = 22_000;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Parallel test processes start their search far apart.
-    let start = std::process::id().wrapping_mul(7_919);
-    let mut free = Vec::new();
-    while free.len() < count {
-        let at = start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % SPAN;
-        let port = (FROM + at) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).await.is_ok() {
-            free.push(port);
-        }
-    }
-    free
-}
-
 fn local(port: u16) -> HostPort {
     HostPort { host: "127.0.0.1".to_owned(), port }
 }
@@ -61,7 +45,7 @@ fn local(port: u16) -> HostPort {
 /// The configurations for a cluster of `count` brokers.
 pub(crate) async fn configs(count: u32, data: &[PathBuf]) -> Vec<Config> {
     crate::panics::exit_at_a_broker_panic();
-    let ports = free_ports(count as usize * 3).await;
+    let ports = free_ports(count as usize * 3).unwrap();
     let port = |id: u32, listener: usize| local(ports[(id as usize - 1) * 3 + listener]);
     let initial_brokers: Vec<_> =
         (1..=count).map(|id| InitialBroker { id: BrokerId(id), address: port(id, 1) }).collect();

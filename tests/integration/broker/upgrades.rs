@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tidelog_broker::config::HostPort;
+use tidelog_broker::config::ports::free_ports;
 use tidelog_broker::{Broker, Config, Environment, Software};
 use tidelog_proto::v1::{
     DescribeClusterRequest, DescribeClusterResponse, Error, FinalizeUpgradeRequest,
@@ -12,7 +13,7 @@ use tidelog_proto::v1::{
 use tidelog_types::{ErrorCode, FeatureLevel, FeatureLevels};
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, WAIT_MAX, free_ports};
+use crate::cluster::{Cluster, WAIT_MAX};
 
 /// The environment of a build that supports levels `min` to `max`.
 fn build(config: &Config, min: u32, max: u32) -> Environment {
@@ -176,7 +177,7 @@ async fn a_broker_that_rejects_its_own_metadata_stops_its_raft_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_does_not_support_the_level_cannot_join() {
     let mut cluster = formed([(1, 27), (1, 27), (1, 27)]).await;
-    let (ports, data) = (free_ports(3).await, tempfile::tempdir().unwrap());
+    let (ports, data) = (free_ports(3).unwrap(), tempfile::tempdir().unwrap());
     let at = |port: u16| HostPort { host: "127.0.0.1".to_owned(), port };
     let seed = cluster.seat(1).config.listener.internal.bind.clone();
     let mut config = cluster.seat(1).config.clone();

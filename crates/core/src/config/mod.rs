@@ -11,6 +11,7 @@ mod keys;
 mod load;
 mod memory_fit;
 mod networks;
+pub mod ports;
 mod print;
 mod proxies;
 mod reference;

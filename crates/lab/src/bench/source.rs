@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tidelog_client::{
     Client, Compression, PartitionId, ProduceError, Producer, Record, RecordMetadata,
 };
-use tidelog_terminal::{Failure, chain};
+use tidelog_terminal::{Failure, with_sources};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -227,7 +227,7 @@ impl<C: Workload> Source<C> {
 
 /// Wraps a produce error in a command failure, which aborts the benchmark.
 pub(super) fn failed(err: ProduceError) -> Failure {
-    Failure::new(format!("cannot produce a record: {}", chain(&err)))
+    Failure::new(format!("cannot produce a record: {}", with_sources(&err)))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use tidelog_client::{
     Client, Consumer, ConsumerRecord, ErrorCode, Offset, PartitionId, Position, ReadRecord, Reader,
     StartPolicy,
 };
-use tidelog_terminal::{Failure, chain};
+use tidelog_terminal::{Failure, with_sources};
 use tokio::time::{Instant, sleep};
 
 use super::topic::Topic;
@@ -133,5 +133,5 @@ impl Records {
 }
 
 fn failed(err: impl std::error::Error + 'static) -> Failure {
-    Failure::new(format!("cannot consume the topic: {}", chain(&err)))
+    Failure::new(format!("cannot consume the topic: {}", with_sources(&err)))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crc32c::crc32c;
 use tidelog_client::{Client, Offset, PartitionId, Position, ReadRecord, Reader, Until};
-use tidelog_terminal::{Failure, chain};
+use tidelog_terminal::{Failure, with_sources};
 
 use super::progress::{Counter, with_progress};
 use super::topic::Topic;
@@ -109,8 +109,8 @@ pub(super) async fn read_to_end(
 /// Returns the reader's next batch, or `None` at the end. Fails if no records arrive in time.
 pub(super) async fn next_batch(reader: &mut Reader) -> Result<Option<Vec<ReadRecord>>, Failure> {
     let batch = reader.recv_batch(usize::MAX, READ_TIMEOUT).await;
-    let batch =
-        batch.map_err(|err| Failure::new(format!("cannot read the topic: {}", chain(&err))))?;
+    let batch = batch
+        .map_err(|err| Failure::new(format!("cannot read the topic: {}", with_sources(&err))))?;
     if batch.as_ref().is_some_and(Vec::is_empty) {
         return Err(Failure::new(format!(
             "no records were received for {} s",

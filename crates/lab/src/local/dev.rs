@@ -12,12 +12,12 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use rustix::process::Signal;
 use tidelog_core::Identity;
 use tidelog_core::config::is_broker_variable;
+use tidelog_core::config::ports::listen_once;
 use tidelog_terminal::{Failure, Globals, Signals, plural, runtime, shell_word, warn};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::broker::withheld_variables;
 use super::front_ends::FrontEnds;
-use super::ports::listen_once;
 use super::secure::secure;
 use super::welcome::announce;
 use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir, sample_data};

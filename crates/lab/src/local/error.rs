@@ -19,15 +19,8 @@ pub enum Error {
         source: io::Error,
     },
     /// Not enough free ports were found.
-    #[error("cannot find {wanted} free ports on 127.0.0.1 between {from} and {to}")]
-    NoPorts {
-        /// The number of ports needed.
-        wanted: usize,
-        /// The first port tried.
-        from: u16,
-        /// The exclusive end of the port range.
-        to: u16,
-    },
+    #[error(transparent)]
+    NoPorts(io::Error),
     /// A signal could not be sent.
     #[error("cannot signal broker {broker}")]
     Signal {

@@ -2,9 +2,9 @@
 
 use std::net::Ipv4Addr;
 
+use tidelog_core::config::ports::listen_once;
 use tidelog_text::Endpoint;
 
-use super::ports::listen_once;
 use super::{Error, LocalCluster, free_ports};
 
 /// The brokers' ports for one protocol, and a note for the user about each one that is not the default.
@@ -28,7 +28,9 @@ impl FrontEnds {
     /// broker the next one.
     pub(super) fn choose(nodes: usize, any_free: bool) -> Result<Self, Error> {
         let ports = |protocol, first: u16, nodes| match any_free {
-            true => Ok(Ports { ports: free_ports(nodes)?, notes: Vec::new() }),
+            true => {
+                Ok(Ports { ports: free_ports(nodes).map_err(Error::NoPorts)?, notes: Vec::new() })
+            }
             false => Ports::preferring(protocol, (first..).take(nodes)),
         };
         Ok(Self {
@@ -105,7 +107,7 @@ impl Ports {
                 ports.push(port);
                 continue;
             }
-            let free = free_ports(1)?[0];
+            let free = free_ports(1).map_err(Error::NoPorts)?[0];
             ports.push(free);
             notes.push(format!(
                 "port {port} is in use, so broker {id} serves {protocol} on port {free}"

@@ -13,7 +13,6 @@ mod front_ends;
 mod http;
 mod metrics;
 mod parent;
-mod ports;
 mod sample_data;
 mod secure;
 #[cfg(test)]
@@ -26,13 +25,14 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub use tidelog_core::config::ports::free_ports;
+
 pub use broker::{Broker, BrokerPorts};
 pub use dev::DevArgs;
 pub use error::Error;
 pub use http::{http_get, http_get_with};
 pub use metrics::Scraper;
 pub use parent::parent_watch;
-pub use ports::free_ports;
 pub use work_dir::WorkDir;
 
 /// The configuration of a local cluster.
@@ -113,8 +113,11 @@ impl LocalCluster {
     /// Fails if there are too few free ports or a file cannot be written.
     pub fn join(&mut self) -> Result<u32, Error> {
         let seeds = self.setup.ports.clone();
-        let kafka_port =
-            if self.kafka_bootstrap().is_empty() { None } else { free_ports(1)?.pop() };
+        let kafka_port = if self.kafka_bootstrap().is_empty() {
+            None
+        } else {
+            free_ports(1).map_err(Error::NoPorts)?.pop()
+        };
         self.setup.ports.extend(free_broker_ports(1)?);
         let id = self.setup.ports.len() as u32;
         self.brokers.push(Broker::join(id, &self.setup, kafka_port, &seeds)?);
@@ -222,7 +225,13 @@ fn free_broker_ports(brokers: u32) -> Result<Vec<BrokerPorts>, Error> {
     let host = Ipv4Addr::LOCALHOST;
     let of_broker =
         |&[client, internal, http]: &[u16; 3]| BrokerPorts { host, client, internal, http };
-    Ok(free_ports(3 * brokers as usize)?.as_chunks().0.iter().map(of_broker).collect())
+    Ok(free_ports(3 * brokers as usize)
+        .map_err(Error::NoPorts)?
+        .as_chunks()
+        .0
+        .iter()
+        .map(of_broker)
+        .collect())
 }
 
 fn index(id: u32) -> usize {

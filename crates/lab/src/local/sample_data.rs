@@ -10,7 +10,7 @@ use tidelog_client::queue::{Action, Binding, Destination, ExchangeSettings, Mess
 use tidelog_client::schemas::{Schema, SchemaFormat};
 use tidelog_client::{Client, ReadRecord, Record, StartPolicy};
 use tidelog_schema::Encoder;
-use tidelog_terminal::chain;
+use tidelog_terminal::with_sources;
 use tidelog_types::{ErrorCode, TopicName};
 use tokio::time::sleep;
 
@@ -31,7 +31,7 @@ const ORDER_SCHEMA: &str = r#"{"type": "record", "name": "Order", "namespace": "
 pub(super) async fn run(bootstrap: Vec<String>) {
     loop {
         if let Err(error) = run_shop(&bootstrap).await {
-            eprintln!("the sample data paused: {}", chain(&*error));
+            eprintln!("the sample data paused: {}", with_sources(&*error));
         }
         sleep(RETRY_PAUSE).await;
     }

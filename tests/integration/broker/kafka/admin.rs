@@ -2,6 +2,7 @@
 
 use bytes::Buf;
 use tidelog_broker::config::HostPort;
+use tidelog_broker::config::ports::free_ports;
 use tidelog_broker::{Broker, Environment};
 use tidelog_kafka_wire::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
@@ -18,7 +19,7 @@ use tidelog_metadata::ConfigSpec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, WAIT_MAX, free_ports};
+use crate::cluster::{Cluster, WAIT_MAX};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -37,7 +38,7 @@ struct Kafka {
 impl Kafka {
     async fn start(brokers: u32) -> Self {
         let (mut cluster, ports) =
-            (Cluster::prepare(brokers).await, free_ports(brokers as usize).await);
+            (Cluster::prepare(brokers).await, free_ports(brokers as usize).unwrap());
         for (seat, port) in cluster.seats.iter_mut().zip(&ports) {
             let mut settings = seat.config.clone();
             settings.kafka.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: *port });

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
+use tidelog_broker::config::ports::free_ports;
 use tidelog_broker::config::{HostPort, Span};
 use tidelog_broker::{Broker, Environment};
 use tidelog_kafka_wire::messages::consumer_group_heartbeat::TopicPartitions;
@@ -23,7 +24,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, WAIT_MAX, free_ports};
+use crate::cluster::{Cluster, WAIT_MAX};
 
 const GROUP: &str = "billing";
 
@@ -40,7 +41,7 @@ struct Kafka {
 impl Kafka {
     async fn start(brokers: u32) -> Self {
         let (mut cluster, ports) =
-            (Cluster::prepare(brokers).await, free_ports(brokers as usize).await);
+            (Cluster::prepare(brokers).await, free_ports(brokers as usize).unwrap());
         for (seat, port) in cluster.seats.iter_mut().zip(&ports) {
             seat.config.groups.coordinators = 1;
             let mut settings = seat.config.clone();

@@ -1,13 +1,12 @@
 //! Finds free ports on the loopback address for the brokers of a local cluster.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::ops::Range;
 use std::sync::{LazyLock, Mutex};
 
 use tidelog_types::sync::MutexExt;
-
-use super::Error;
 
 /// The range of ports to search. It lies below the ephemeral ports that the OS assigns to outgoing
 /// connections (from 32768 on Linux, 49152 elsewhere). Otherwise the OS could assign a stopped
@@ -19,17 +18,23 @@ const TO: u16 = 32_000;
 /// How many consecutive ports a process reserves at a time.
 const BLOCK: u16 = 50;
 
-/// Returns `count` ports that are currently free on 127.0.0.1. Neither this process nor another
-/// that calls this function gets them again while this process runs.
+/// The most blocks that a process reserves. Then it uses its own again, oldest first.
+const BLOCKS_MAX: usize = 200;
+
+/// Returns `count` ports that are currently free on 127.0.0.1. No other process that calls this
+/// function gets them while this one runs, and this one gets 10,000 others first.
 ///
 /// # Errors
 /// Fails if too few ports are free.
-pub fn free_ports(count: usize) -> Result<Vec<u16>, Error> {
+pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     static RESERVED: LazyLock<Mutex<Reserved>> = LazyLock::new(Mutex::default);
     let is_free = |port: &u16| listen_once((Ipv4Addr::LOCALHOST, *port)).is_ok();
-    let free: Vec<u16> = RESERVED.locked().by_ref().filter(is_free).take(count).collect();
+    let free: Vec<u16> =
+        RESERVED.locked().by_ref().take((TO - FROM).into()).filter(is_free).take(count).collect();
     if free.len() < count {
-        return Err(Error::NoPorts { wanted: count, from: FROM, to: TO });
+        let message =
+            format!("cannot find {count} free ports on 127.0.0.1 between {FROM} and {TO}");
+        return Err(io::Error::other(message));
     }
     Ok(free)
 }
@@ -39,22 +44,27 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>, Error> {
 /// the block's first port, and other processes skip that block.
 #[derive(Default)]
 struct Reserved {
-    sockets: Vec<UdpSocket>,
+    blocks: VecDeque<(u16, UdpSocket)>,
     unused: Range<u16>,
 }
 
 impl Reserved {
-    fn reserve_block(&mut self) -> Option<()> {
-        let blocks = (FROM..TO).step_by(BLOCK.into());
-        let count = blocks.len();
-        let reserve = |first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?));
-        // Start at a random block, because a stopped cluster may need its old ports for a restart.
-        let (first, socket) =
-            blocks.cycle().skip(rand::random_range(0..count)).take(count).find_map(reserve)?;
-        self.sockets.push(socket);
+    fn next_block(&mut self) -> Option<()> {
+        let new = if self.blocks.len() < BLOCKS_MAX { reserve_block() } else { None };
+        let (first, socket) = new.or_else(|| self.blocks.pop_front())?;
+        self.blocks.push_back((first, socket));
         self.unused = first..first + BLOCK;
         Some(())
     }
+}
+
+fn reserve_block() -> Option<(u16, UdpSocket)> {
+    let blocks = (FROM..TO).step_by(BLOCK.into());
+    let count = blocks.len();
+    let reserve = |first| Some((first, UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?));
+    // Start at a random block, because a stopped cluster may need its old ports for a restart.
+    let start = getrandom::u32().ok()? as usize % count;
+    blocks.cycle().skip(start).take(count).find_map(reserve)
 }
 
 impl Iterator for Reserved {
@@ -62,14 +72,17 @@ impl Iterator for Reserved {
 
     fn next(&mut self) -> Option<u16> {
         if self.unused.is_empty() {
-            self.reserve_block()?;
+            self.next_block()?;
         }
         self.unused.next()
     }
 }
 
 /// Briefly binds an address to check that it is free.
-pub(super) fn listen_once(address: impl ToSocketAddrs) -> io::Result<()> {
+///
+/// # Errors
+/// If it is not.
+pub fn listen_once(address: impl ToSocketAddrs) -> io::Result<()> {
     TcpListener::bind(address).map(drop)
 }
 
@@ -95,6 +108,13 @@ mod tests {
         ports.sort_unstable();
         ports.dedup();
         assert_eq!(ports.len(), 40 * 60);
+    }
+
+    #[test]
+    fn a_process_never_runs_out_of_ports() {
+        let mut reserved = Reserved::default();
+        assert_eq!(reserved.by_ref().take(100_000).count(), 100_000);
+        assert!(reserved.blocks.len() <= BLOCKS_MAX);
     }
 
     #[test]
