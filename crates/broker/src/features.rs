@@ -1,7 +1,7 @@
 //! Creates the features, and connects them with the core and with each other.
 //!
-//! This is the only file that names all of them. A new feature adds its state, its tasks, its service
-//! between brokers and its metrics here, and its calls to the listeners that offer them.
+//! A new feature adds its state, its tasks, its service between brokers and its metrics here, and its
+//! calls to the listeners that offer them.
 
 use std::io;
 use std::sync::Arc;
@@ -10,10 +10,8 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::cluster::Cluster;
 use tidelog_core::features::{Features, Internals, Runtime, Validation};
 use tidelog_core::{AppendError, Config, Core};
-use tidelog_metadata::Machine;
 use tidelog_proto::v1::ReportAvailabilityResponse;
 use tidelog_remote::Bucket;
-use tidelog_types::FeatureLevel;
 use tonic::service::Routes;
 
 /// The features of one broker.
@@ -23,8 +21,9 @@ pub(crate) struct Assembly(Vec<Runtime>);
 impl Assembly {
     pub(crate) fn new(config: &Config) -> Self {
         Self(vec![
+            Box::new(tidelog_queues::QueueRuntime::default()),
             // A restore must not lose a redriven record whose dead letter is already acked.
-            Box::new(tidelog_queues::QueueRuntime::new(|core, cluster, topic| {
+            Box::new(tidelog_queues::AfterRedrive(|core, cluster, topic| {
                 tidelog_tiering::upload_redriven(core, cluster, topic).boxed()
             })),
             Box::new(Arc::<tidelog_registry::ParsedSchemas>::default()),
@@ -75,10 +74,6 @@ impl Features for Assembly {
         cluster: &'a Cluster,
     ) -> BoxFuture<'a, Vec<String>> {
         tidelog_queues::health::route_warnings(core, cluster).boxed()
-    }
-
-    fn upgrade_warning(&self, machine: &Machine, level: FeatureLevel) -> Option<String> {
-        tidelog_tiering::health::upgrade_warning(machine, level)
     }
 }
 

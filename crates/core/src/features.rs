@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tidelog_metadata::{ContentRules, Machine, SecurityTables};
+use tidelog_metadata::{ContentRules, SecurityTables};
 use tidelog_proto::v1::ReportAvailabilityResponse;
 use tidelog_remote::Bucket;
 use tidelog_state::queue::Delegator;
-use tidelog_types::{FeatureLevel, TopicName};
+use tidelog_types::TopicName;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
@@ -52,9 +52,6 @@ pub trait Features: Debug + Send + Sync {
         core: &'a Arc<Core>,
         cluster: &'a Cluster,
     ) -> BoxFuture<'a, Vec<String>>;
-
-    /// What would start to delete local data if the feature level rose to `level`.
-    fn upgrade_warning(&self, machine: &Machine, level: FeatureLevel) -> Option<String>;
 }
 
 /// A batch whose records must be checked before it is appended.

@@ -3,6 +3,7 @@
 use tidelog_types::{BrokerId, FeatureLevels, Incarnation, NodeId};
 
 use crate::Software;
+use crate::address::Address;
 
 /// The maximum number of brokers in a cluster.
 pub const BROKERS_MAX: usize = 1_000;
@@ -18,17 +19,6 @@ pub const ADDRESS_BYTES_MAX: usize = 255;
 
 /// The maximum length of a rack name, in bytes.
 pub const RACK_BYTES_MAX: usize = 255;
-
-/// The advertised address of one of a broker's listeners.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Address {
-    /// The listener's name: `client`, `internal`, `http`.
-    pub listener: String,
-    /// A host name or IP address.
-    pub host: String,
-    /// The port.
-    pub port: u16,
-}
 
 /// The information that a broker sends about itself when it registers.
 #[derive(Clone, Debug, PartialEq, Eq)]

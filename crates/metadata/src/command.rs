@@ -6,6 +6,7 @@
 use tidelog_state::ClusterId;
 use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 
+use crate::balancer::PartitionMove;
 use crate::{
     BrokerSpec, ClusterSetting, MirrorChange, PlannedMove, QueueChange, SchemaChange,
     SecurityChange, TieringChange,
@@ -268,15 +269,6 @@ pub struct LeaderReport {
     pub term: Term,
     /// The leader.
     pub leader: NodeId,
-}
-
-/// A new target assignment for a partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionMove {
-    /// The partition's Raft group.
-    pub group: RaftGroupId,
-    /// The brokers that should hold a replica. The first is the preferred leader.
-    pub replicas: Vec<BrokerId>,
 }
 
 /// A leader's report of the voters in its partition's Raft group.

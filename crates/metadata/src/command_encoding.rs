@@ -1,6 +1,6 @@
 //! The format of the commands in the metadata log.
 
-use crate::legacy::{FormAtFirstLevel, RaisedLevel};
+use crate::machine::legacy::{FormAtFirstLevel, RaisedLevel};
 use crate::software::SoftwareAsAddress;
 use crate::{
     AssignmentTarget, BrokerSpec, Command, ConfigChange, ConfigScope, LeaderReport, MembersReport,

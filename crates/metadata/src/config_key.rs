@@ -2,11 +2,10 @@
 //! Kafka names, valid values and defaults. `config_spec` defines the additional keys and the wider
 //! ranges that the cluster accepts from that level on.
 
-use std::fmt;
-
 use tidelog_types::FeatureLevel;
 
 use crate::config_rule::Rule;
+use crate::config_value::ConfigValue;
 
 /// A topic config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
@@ -174,31 +173,6 @@ impl ConfigKey {
             Self::RetentionMs => Rule::limit(7 * DAY_MS, 1, "ms"),
             Self::SegmentBytes => Rule::number(64 * MIB, 4096..=1024 * MIB, "bytes"),
             Self::SegmentMs => Rule::number(7 * DAY_MS, 1..=i64::MAX, "ms"),
-        }
-    }
-}
-
-/// A validated config value. Its `Display` output parses back to the same value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigValue {
-    /// A number in the key's unit. For some keys, -1 means no limit.
-    Number(i64),
-    /// A ratio in thousandths.
-    Permille(u16),
-    /// One of the key's fixed choices.
-    Word(&'static str),
-}
-
-impl fmt::Display for ConfigValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Number(number) => number.fmt(f),
-            Self::Permille(1000) => f.write_str("1"),
-            Self::Permille(permille) => {
-                let text = format!("0.{permille:03}");
-                f.write_str(text.trim_end_matches('0').trim_end_matches('.'))
-            }
-            Self::Word(word) => f.write_str(word),
         }
     }
 }

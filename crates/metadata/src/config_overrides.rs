@@ -7,11 +7,8 @@ use tidelog_state::Rejection;
 use tidelog_types::{ErrorCode, FeatureLevel};
 
 use crate::config_key::truncate;
-use crate::leaders::LEADER_RACKS;
-use crate::size_limit::PARTITION_MAX_BYTES;
+use crate::config_spec::{LEADER_RACKS, PARTITION_MAX_BYTES, UPLOAD_INTERVAL_MS};
 use crate::{ConfigKey, ConfigSpec, ConfigValue, InvalidConfig};
-
-pub(crate) const UPLOAD_INTERVAL_MS: &str = "remote.upload.interval.ms";
 
 /// The set of config keys and values to accept, which depends on the cluster's feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,15 +16,11 @@ use tidelog_types::FeatureLevel;
 
 use self::IfOmitted::{Keep, Reset};
 use crate::ConfigKey;
-use crate::config_overrides::UPLOAD_INTERVAL_MS;
 use crate::config_rule::{ConfigType, Rule};
 use crate::event_config::{
     DEDUP_WINDOW_MS, DEDUP_WINDOW_MS_DEFAULT, KEY_HASH, KEY_INDEX, KEY_PARTITION_DELIMITER,
     KEY_SCHEMA_VALIDATION, KEY_VERSIONS, RECORD_FORMAT, VALUE_SCHEMA_VALIDATION,
 };
-use crate::leaders::LEADER_RACKS;
-use crate::queues::QUEUE_PROTECTION;
-use crate::size_limit::PARTITION_MAX_BYTES;
 use crate::tiering::policy;
 
 pub(crate) const DELETION_PROTECTION: &str = "deletion.protection";
@@ -245,6 +241,14 @@ const fn with_range(
         Rule::Number { default, min: *range.start(), max: *range.end(), unit, minus_one },
     )
 }
+
+pub(crate) const LEADER_RACKS: &str = "leader.racks";
+
+pub(crate) const PARTITION_MAX_BYTES: &str = "partition.max.bytes";
+
+pub(crate) const QUEUE_PROTECTION: &str = tidelog_types::queue::PROTECTION_CONFIG;
+
+pub(crate) const UPLOAD_INTERVAL_MS: &str = "remote.upload.interval.ms";
 
 #[cfg(test)]
 mod tests {

@@ -49,14 +49,16 @@
 //! The rules of `tidelog-state` apply: the machine is deterministic, and its formats keep opening. The
 //! invariants of the state are listed on [`Machine`] and [`Partition`].
 
+pub use address::Address;
+pub use balancer::PartitionMove;
 pub use config_rule::ConfigType;
+pub use config_value::ConfigValue;
 
 // The macros that declare stored types call each other, so all of them must be in scope.
 #[macro_use]
 extern crate tidelog_state;
 
-mod admission;
-mod assignment;
+mod address;
 mod balancer;
 mod broker;
 mod change;
@@ -68,51 +70,39 @@ mod config_overrides;
 mod config_rule;
 mod config_spec;
 mod config_spelling;
-mod diff;
-mod dispatch;
+mod config_value;
+mod differences;
 mod event_config;
-mod features;
-mod key_placement;
-mod leaders;
-mod legacy;
 mod machine;
 mod mirrors;
 mod move_reports;
-mod moves;
 mod outcome;
 mod placement;
 pub mod plan;
 mod queues;
-mod racks;
-mod registry;
-mod replay;
-mod reports;
 mod schemas;
 mod security;
-mod size_limit;
-mod snapshot;
 mod software;
 mod tiering;
 mod topic;
 mod topic_table;
-mod topics;
 
+pub use crate::machine::features::check_levels;
+pub use crate::machine::snapshot::VERSION as SNAPSHOT_VERSION;
 pub use balancer::{BalancerMode, ClusterSetting, MoveReason, PlannedMove};
 pub use broker::{
-    ADDRESS_BYTES_MAX, Address, BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, LISTENERS_MAX,
+    ADDRESS_BYTES_MAX, BROKER_ID_MAX, BROKERS_MAX, Broker, BrokerSpec, LISTENERS_MAX,
     RACK_BYTES_MAX,
 };
 pub use change::Change;
 pub use command::{
     AssignmentTarget, Command, ConfigChange, ConfigScope, LeaderReport, MembersReport,
-    PartitionMove,
 };
 pub use config::{ConfigEntry, ConfigSource, ScopedConfig, TimestampPolicy, TopicConfig};
-pub use config_key::{CONFIG_KEYS, ConfigKey, ConfigValue, InvalidConfig};
+pub use config_key::{CONFIG_KEYS, ConfigKey, InvalidConfig};
 pub use config_overrides::ConfigOverrides;
 pub use config_spec::{ConfigSpec, IfOmitted};
 pub use event_config::{ContentRules, KeyConfig, SchemaValidation};
-pub use features::check_levels;
 pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
 pub use mirrors::{
     Ledger, MIRRORS_MAX, Mirror, MirrorChange, MirrorSettings, MirrorTables, Section, TopicMode,
@@ -134,7 +124,6 @@ pub use security::{
     ACLS_MAX, AclTable, QUOTAS_MAX, Requester, SCRAM_ITERATIONS, SecurityChange, SecurityTables,
     TOKENS_MAX, Token, USERS_MAX, User,
 };
-pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use software::Software;
 pub use tiering::{
     Claims, Custody, DeletedTopic, RestorePlan, TierMode, TierPolicy, TieringChange, TieringTables,

@@ -2,14 +2,11 @@
 //! has ended, to send lost records again and to rewind groups.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use tidelog_types::Timestamp;
 
-use crate::Machine;
-
 /// The most reports that a cluster keeps.
-const REPORTS_MAX: usize = 32;
+pub(crate) const REPORTS_MAX: usize = 32;
 /// The most entries in each list of a report.
 const ENTRIES_MAX: usize = 200;
 
@@ -71,29 +68,10 @@ impl MoveReport {
     }
 }
 
-impl Machine {
-    /// The reports of the last moves, oldest first.
-    #[must_use]
-    pub fn move_reports(&self) -> &[MoveReport] {
-        &self.move_reports
-    }
-
-    pub(crate) fn report_move(&mut self, report: &MoveReport) {
-        let reports = Arc::make_mut(&mut self.move_reports);
-        if let Some(known) = reports.iter_mut().find(|known| known.is_same_move(report)) {
-            return known.merge(report.clone());
-        } else if reports.len() >= REPORTS_MAX {
-            reports.remove(0);
-        }
-        let mut report = report.clone();
-        report.normalize();
-        reports.push(report);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Machine;
 
     fn report(id: u128, complete_to: i64, ahead: &[&str], rewound: &[&str]) -> MoveReport {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();

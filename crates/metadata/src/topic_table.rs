@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use tidelog_state::codec::ByKey;
 use tidelog_types::TopicId;
 
-use crate::diff::differing;
+use crate::differences::differing;
 use crate::{Partition, Topic};
 
 /// All topics, including those being deleted.

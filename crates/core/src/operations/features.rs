@@ -30,7 +30,7 @@ impl Session {
         } else {
             check_finalize(&self.core, &machine, request.level, &lost)?
         };
-        let mut warnings = Vec::from_iter(self.core.features.upgrade_warning(&machine, level));
+        let mut warnings = Vec::from_iter(machine.tiering_upgrade_warning(level));
         if previous < FeatureLevel::SAFE_DEFAULTS && level >= FeatureLevel::SAFE_DEFAULTS {
             // The review must leave time for the command.
             let half = deadline.saturating_duration_since(Instant::now()) / 2;

@@ -77,8 +77,7 @@ pub(crate) fn awaited(machine: &Machine) -> Vec<BrokerId> {
 
 /// Whether the raise would start uploads, and then delete local records.
 fn needs_consent(core: &Core, machine: &Machine) -> bool {
-    core.config.remote.url.is_some()
-        && core.features.upgrade_warning(machine, SERVES_FROM).is_some()
+    core.config.remote.url.is_some() && machine.tiering_upgrade_warning(SERVES_FROM).is_some()
 }
 
 /// What a held broker is waiting for, with the remedy. It names no topic, because anyone may read it.

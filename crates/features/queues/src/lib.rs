@@ -75,12 +75,14 @@ pub use self::relay::receive::ReceiveOptions;
 pub use self::service::QueueCalls;
 
 /// Runs when a redrive has written records to a queue's topic, before it acks their dead letters.
-pub type AfterRedrive = for<'a> fn(&'a Arc<Core>, &'a Arc<Cluster>, TopicId) -> BoxFuture<'a, ()>;
+#[derive(Debug)]
+pub struct AfterRedrive(
+    pub for<'a> fn(&'a Arc<Core>, &'a Arc<Cluster>, TopicId) -> BoxFuture<'a, ()>,
+);
 
 /// The queue state of one broker.
 #[derive(Debug, Default)]
 pub struct QueueRuntime {
-    after_redrive: Option<AfterRedrive>,
     dispatchers: Mailboxes<RaftGroupId, leader::Job>,
     /// Wakes the dispatchers of a topic when its metadata changes.
     pub topic_changes: tidelog_raft::Signals<TopicId>,
@@ -101,12 +103,6 @@ pub struct QueueRuntime {
 }
 
 impl QueueRuntime {
-    /// Creates the state of a broker that has no queue yet.
-    #[must_use]
-    pub fn new(after_redrive: AfterRedrive) -> Self {
-        Self { after_redrive: Some(after_redrive), ..Self::default() }
-    }
-
     /// The records that the queues on this broker have dropped for `reason`.
     pub(crate) const fn dropped(&self, reason: DropReason) -> &Counter {
         &self.dropped[reason as usize]

@@ -21,6 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::{error, info};
 
+use crate::intent::Intent;
 use crate::schedule::Task;
 use crate::store::Context;
 use crate::{StoreError, TieringRuntime, call_failed, failed};
@@ -37,14 +38,6 @@ const INTERVAL_PER_CLAIM: Duration = Duration::from_secs(2);
 
 /// How many numbers an operator's claim skips, to pass the contests that are in flight.
 const NUMBERS_SKIPPED: u64 = 1_000;
-
-/// What a broker is about to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Intent {
-    Upload,
-    Evict,
-    Delete,
-}
 
 /// A broker's knowledge of its store.
 #[derive(Debug)]
@@ -66,17 +59,6 @@ impl Default for Guard {
             last: Mutex::default(),
             is_incumbent: AtomicBool::new(false),
             uploaded_under: Mutex::default(),
-        }
-    }
-}
-
-impl Intent {
-    /// How old an inspection may be.
-    const fn tolerance(self) -> Duration {
-        match self {
-            Self::Upload => Duration::from_secs(10),
-            Self::Evict => Duration::from_secs(2),
-            Self::Delete => Duration::ZERO,
         }
     }
 }

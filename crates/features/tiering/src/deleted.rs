@@ -13,7 +13,7 @@ use tidelog_types::{PartitionId, Timestamp, TopicId};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use crate::custody::Intent;
+use crate::intent::Intent;
 use crate::restore::archived::Archived;
 use crate::store::{Context, propose};
 use crate::{StoreError, TieringRuntime, snapshots};

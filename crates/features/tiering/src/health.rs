@@ -1,7 +1,6 @@
 //! The problems of tiered storage, for the log, `remote status` and `cluster health`.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use tidelog_core::Core;
@@ -11,62 +10,17 @@ use tidelog_core::features::Internals;
 use tidelog_core::limits::FEATURE_WARNINGS_MAX;
 use tidelog_metadata::{Machine, TierMode};
 use tidelog_raft::Partition;
+use tidelog_types::Offset;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{FeatureLevel, Offset, RaftGroupId};
 use tokio::time::Instant;
-use tracing::field::display;
-use tracing::{error, info, warn};
 
-use crate::integrity::damage_in;
+use crate::problems::{line, missing_records};
 use crate::store::is_tiered;
-use crate::{StoreError, TieringRuntime};
+use crate::worker::integrity::damage_in;
+use crate::TieringRuntime;
 
-/// The most topics that a warning names.
-const NAMES_MAX: usize = 100;
 /// How long the free space is watched before its trend is reported.
 const TREND_TIME_MIN: Duration = Duration::from_secs(10);
-
-/// The last error of each failing task. The first and the recovery are logged.
-#[derive(Debug, Default)]
-pub(crate) struct Problems {
-    group: Option<RaftGroupId>,
-    errors: Mutex<BTreeMap<&'static str, StoreError>>,
-}
-
-impl Problems {
-    pub(crate) fn of(group: RaftGroupId) -> Self {
-        Self { group: Some(group), ..Self::default() }
-    }
-
-    pub(crate) fn record<T>(&self, task: &'static str, result: Result<T, StoreError>) -> Option<T> {
-        self.set(task, result.as_ref().err());
-        result.ok()
-    }
-
-    pub(crate) fn clear(&self) {
-        self.errors.locked().clear();
-    }
-
-    pub(crate) fn all(&self) -> Vec<String> {
-        self.errors.locked().iter().map(|(task, err)| line(task, err)).collect()
-    }
-
-    fn set(&self, task: &'static str, err: Option<&StoreError>) {
-        let before = match err {
-            Some(err) => self.errors.locked().insert(task, err.clone()),
-            None => self.errors.locked().remove(task),
-        };
-        let group = self.group.map(display);
-        match err {
-            _ if before.map(|err| err.is_damage()) == err.map(StoreError::is_damage) => {}
-            Some(err) if err.is_damage() => {
-                error!(group, task, %err, "an object is damaged: run `tidelog remote check`")
-            }
-            Some(err) => warn!(group, task, %err, "a task of tiered storage has failed, retrying"),
-            None => info!(group, task, "a task of tiered storage works again"),
-        }
-    }
-}
 
 /// This broker's lines for `cluster health`.
 pub fn warnings(core: &Core, cluster: &Cluster) -> Vec<String> {
@@ -127,16 +81,6 @@ pub(crate) fn of_replica(core: &Core, machine: &Machine, replica: &Replica) -> O
         .or_else(|| held_tombstones(machine, partition))
 }
 
-/// Describes the records that a replica has lost from its disk, and may still restore.
-pub(crate) fn missing_records(partition: &Partition) -> Option<String> {
-    let offsets = partition.restorable_offsets()?;
-    Some(format!(
-        "the local records at offsets {} to {} are missing, and another replica may have them: see `tidelog cluster health`",
-        offsets.start,
-        offsets.end.0 - 1
-    ))
-}
-
 /// Says so if compaction keeps its tombstones until an operator acts.
 fn held_tombstones(machine: &Machine, partition: &Partition) -> Option<String> {
     let progress = partition.watermarks().progress;
@@ -167,26 +111,6 @@ pub(crate) fn track_outage(core: &Core, cluster: &Cluster) {
         .filter(|_| is_failing);
 }
 
-/// Names the topics whose stored configs start to apply when the feature level rises to `level`.
-pub fn upgrade_warning(machine: &Machine, level: FeatureLevel) -> Option<String> {
-    let tiered =
-        machine.live_topics().filter(|topic| machine.configured_policy(topic).mode == TierMode::On);
-    let mut names = Vec::from_iter(tiered.map(|topic| topic.name.to_string()));
-    if machine.feature_level() >= FeatureLevel::TIERING
-        || level < FeatureLevel::TIERING
-        || names.is_empty()
-    {
-        return None;
-    } else if names.len() > NAMES_MAX {
-        let more = names.split_off(NAMES_MAX).len();
-        names.push(format!("and {more} more"));
-    }
-    Some(format!(
-        "remote.storage.enable starts to apply: brokers that have remote.url upload these topics, and then delete their local data by local.retention.ms and local.retention.bytes: {}",
-        names.join(", ")
-    ))
-}
-
 /// In minutes, if the free space has shrunk since the problems began.
 fn time_until_full(core: &Core, cluster: &Cluster) -> Option<f64> {
     let (since, before) = core
@@ -197,9 +121,4 @@ fn time_until_full(core: &Core, cluster: &Cluster) -> Option<f64> {
     let free = cluster.node.free_bytes().filter(|free| *free < before)?;
     let usable = free.saturating_sub(core.config.storage.free_min.0);
     Some(since.elapsed().as_secs_f64() / 60.0 * usable as f64 / (before - free) as f64)
-}
-
-fn line(task: &str, err: &StoreError) -> String {
-    let advice = if err.is_damage() { "; run `tidelog remote check --repair`" } else { "" };
-    format!("{task} fails: {err}{advice}")
 }

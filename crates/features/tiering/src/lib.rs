@@ -35,18 +35,17 @@
 #![recursion_limit = "256"]
 
 pub(crate) mod calls;
-mod copies;
 mod custody;
+mod dead_letters;
 mod deleted;
-mod eviction;
 pub mod health;
-mod integrity;
-mod leader;
+mod intent;
 mod listing;
 pub mod metrics;
 pub mod peer;
 pub(crate) mod peers;
 mod points;
+mod problems;
 pub(crate) mod restore;
 pub(crate) mod schedule;
 mod service;
@@ -54,7 +53,6 @@ mod snapshots;
 pub(crate) mod status;
 mod store;
 mod supervisor;
-mod upload_order;
 mod verification;
 mod worker;
 
@@ -72,10 +70,10 @@ use tidelog_types::RaftGroupId;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use self::health::Problems;
 pub use self::service::TieringCalls;
 pub use self::store::{open_bucket, probe_remote};
-pub use crate::upload_order::upload_redriven;
+use crate::problems::Problems;
+pub use crate::worker::upload_order::upload_redriven;
 
 /// The most verifications that a broker's followers ask of their leaders at once.
 const LEADER_CALLS_MAX: usize = 16;

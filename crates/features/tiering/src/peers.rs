@@ -14,9 +14,9 @@ use tidelog_state::archive::{Damage, Row};
 use tidelog_types::{Offset, PartitionId, RaftGroupId};
 
 use crate::calls::{ask_leader, busy, store_failed};
-use crate::leader::Job;
 use crate::store::Context;
 use crate::worker::Worker;
+use crate::worker::leader::Job;
 
 pub(crate) async fn verify_object(
     core: &Arc<Core>,

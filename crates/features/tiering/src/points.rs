@@ -12,7 +12,7 @@ use tidelog_state::archive::{RecoveryPoint, RecoveryPoints};
 use tidelog_types::{Offset, PartitionId, RaftGroupId, Timestamp};
 use tokio::time::Instant;
 
-use crate::custody::Intent;
+use crate::intent::Intent;
 use crate::schedule::{Task, Turn};
 use crate::snapshots::{self, Series};
 use crate::store::{Context, damage};

@@ -18,7 +18,7 @@ use tidelog_state::archive::ObjectId;
 use tidelog_types::{LogPosition, Term, Timestamp};
 use tokio::time::Instant;
 
-use crate::custody::Intent;
+use crate::intent::Intent;
 use crate::schedule::{Task, Turn};
 use crate::store::{Context, damage};
 use crate::{StoreError, TieringRuntime, failed};

@@ -16,7 +16,7 @@ use tidelog_state::archive::ObjectId;
 use tidelog_types::{Term, TopicId};
 use tokio::time::Instant;
 
-use crate::custody::Intent;
+use crate::intent::Intent;
 use crate::{StoreError, call_failed, failed};
 
 /// How many small requests one task sends at once.

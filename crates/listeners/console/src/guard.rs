@@ -1,5 +1,7 @@
 //! Protects the console from other web sites that the user's browser has open.
 
+use std::sync::Arc;
+
 use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, HOST};
 use axum::http::uri::Authority;
@@ -9,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use tidelog_listener::Core;
 use tidelog_listener::config::AuthorizationMode;
 
-use crate::request::connection;
+use crate::Connection;
 
 /// The page may use only its own scripts, styles and images, and no other page may frame it.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
@@ -75,4 +77,8 @@ fn is_cross_site(method: &Method, headers: &HeaderMap, authority: &str) -> bool 
 /// A header's value. One that is not ASCII counts as empty.
 pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+pub(crate) fn connection(request: &Request) -> Arc<Connection> {
+    Arc::clone(request.extensions().get().expect("the listener adds the connection"))
 }

@@ -31,7 +31,6 @@ mod pages;
 mod params;
 mod records;
 mod render;
-mod request;
 mod routes;
 mod sorting;
 

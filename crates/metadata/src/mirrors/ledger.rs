@@ -12,7 +12,7 @@ use crate::SecurityTables;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
     entries: OrdMap<(Section, String), String>,
-    pub(super) last_schema_id: u32,
+    pub(crate) last_schema_id: u32,
 }
 
 inventory!(Ledger {
@@ -54,7 +54,7 @@ pub enum Section {
 /// The ledgers of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledgers {
-    pub(super) by_mirror: BTreeMap<String, Ledger>,
+    pub(crate) by_mirror: BTreeMap<String, Ledger>,
     /// At most one for each source, oldest first.
     handoffs: Vec<Handoff>,
 }
@@ -66,10 +66,10 @@ inventory!(Ledgers {
 /// What the next mirror of a source treats as its own copies: those of a deleted mirror, or what that
 /// source once copied from this cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Handoff {
-    pub(super) source_cluster: String,
-    pub(super) copied: SecurityTables,
-    pub(super) ledger: Ledger,
+pub(crate) struct Handoff {
+    pub(crate) source_cluster: String,
+    pub(crate) copied: SecurityTables,
+    pub(crate) ledger: Ledger,
 }
 
 encode_and_decode!(Ledger, "mirror ledger");
@@ -147,15 +147,15 @@ impl Ledger {
 }
 
 impl Ledgers {
-    pub(super) fn of(&mut self, mirror: &str) -> &mut Ledger {
+    pub(crate) fn of(&mut self, mirror: &str) -> &mut Ledger {
         self.by_mirror.entry(mirror.to_owned()).or_default()
     }
 
-    pub(super) fn take_handoff(&mut self, source_cluster: &str) -> Option<Handoff> {
+    pub(crate) fn take_handoff(&mut self, source_cluster: &str) -> Option<Handoff> {
         self.handoffs.extract_if(.., |handoff| handoff.source_cluster == source_cluster).next()
     }
 
-    pub(super) fn put_handoff(&mut self, mut handoff: Handoff) {
+    pub(crate) fn put_handoff(&mut self, mut handoff: Handoff) {
         if let Some(earlier) = self.take_handoff(&handoff.source_cluster) {
             let mut copied = earlier.copied;
             copied.overlay(&handoff.copied);

@@ -4,11 +4,9 @@
 //! `change` applies the commands, `encoding` has the formats, `ledger` holds what mirrors have learned,
 //! `schema_ids` keeps the ids of two clusters apart, and `seeds` lets a new copy start from a deleted topic.
 
-mod change;
+pub(crate) mod change;
 mod encoding;
-mod ledger;
-mod schema_ids;
-mod seeds;
+pub(crate) mod ledger;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +26,8 @@ pub const MIRRORS_MAX: usize = 16;
 /// Invariants: every topic is live, and one in mode `Mirror` names an existing mirror.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MirrorTables {
-    mirrors: BTreeMap<String, Mirror>,
-    topics: BTreeMap<TopicId, TopicMode>,
+    pub(crate) mirrors: BTreeMap<String, Mirror>,
+    pub(crate) topics: BTreeMap<TopicId, TopicMode>,
 }
 
 inventory!(MirrorTables {
@@ -94,9 +92,9 @@ pub struct TopicMode {
     /// The topic's id at that mirror's source, or 0 if the source has no topic ids.
     pub source_id: u128,
     /// The offset gap of the failover that promoted the topic, or 0.
-    gap: u64,
+    pub(crate) gap: u64,
     /// The partition count at that time.
-    gap_partitions: u32,
+    pub(crate) gap_partitions: u32,
     /// The id of the cluster whose promotion has made the topic read-only, or an empty string.
     pub promoted_by: String,
 }

@@ -8,9 +8,9 @@ use std::ops::Range;
 use smallvec::SmallVec;
 use tidelog_types::{BrokerId, RaftGroupId, TopicId};
 
-use super::room::{Mark, Room};
 use super::{Facts, Load, Obstacle, Proposal, Shortfall};
 use crate::balancer::MoveRecord;
+use crate::plan::disk::{Mark, Room};
 use crate::{Machine, MoveReason, Partition, PartitionMove, PlannedMove};
 
 pub(super) type Hosts = SmallVec<usize, 3>;

@@ -22,6 +22,7 @@
 //!   asks for a rebalance.
 
 mod bytes;
+mod disk;
 mod evacuation;
 mod forecast;
 mod layout;
@@ -40,7 +41,8 @@ pub use self::evacuation::reverts;
 pub use self::forecast::{RebuildForecast, forecast, worst_loss};
 use self::layout::Layout;
 pub use self::replication_factor::plan_replication_factor;
-pub use self::room::{Mark, check_room};
+pub use self::room::check_room;
+pub use crate::plan::disk::Mark;
 use crate::{Machine, MoveReason, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX};
 
 /// What the planner needs to know besides the metadata.

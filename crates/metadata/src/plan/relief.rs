@@ -29,7 +29,7 @@ impl Layout<'_> {
     }
 
     fn excess(&self, host: usize, mark: Mark) -> u64 {
-        let excess = |room: &super::room::Room| {
+        let excess = |room: &crate::plan::disk::Room| {
             room.eventual().saturating_sub(mark.on(&room.usage, self.machine))
         };
         self.room(host).map_or(0, excess)

@@ -34,7 +34,7 @@ impl Amendment {
 }
 
 impl QueueTables {
-    pub(super) fn amend(&mut self, id: QueueId, amendment: &Amendment) -> Result<(), Rejection> {
+    pub(crate) fn amend(&mut self, id: QueueId, amendment: &Amendment) -> Result<(), Rejection> {
         let queue = self.get(id).ok_or_else(|| not_found("the queue was deleted"))?;
         let settings = amendment.apply_to(&queue.settings).ok_or_else(|| {
             let message = format!("queue {} was changed concurrently: try again", queue.name);
@@ -48,7 +48,7 @@ impl QueueTables {
         Ok(())
     }
 
-    pub(super) fn amend_share_group(
+    pub(crate) fn amend_share_group(
         &mut self,
         group: &GroupName,
         changes: &BTreeMap<String, Option<String>>,

@@ -7,7 +7,8 @@ use tidelog_state::queue::{
     Delegator, NAME_BYTES_MAX, QualifiedName, SHARE_NAMESPACE_PREFIX, check_name,
 };
 
-use super::{Binding, Destination, QUEUE_TOPIC_RETENTION, QueueChange, QueueTables};
+use super::{Binding, Destination, QueueChange, QueueTables};
+use crate::ConfigKey;
 
 /// The most bytes of a binding's headers.
 const HEADER_BYTES_MAX: usize = 4 << 10;
@@ -138,3 +139,7 @@ fn header_bytes(binding: &Binding) -> usize {
 fn at_most(value: usize, max: usize, what: &str) -> Result<(), String> {
     if value <= max { Ok(()) } else { Err(format!("{what} is {value}, but may be at most {max}")) }
 }
+
+/// The limits on the finished records of a private topic.
+pub const QUEUE_TOPIC_RETENTION: [(ConfigKey, i64); 2] =
+    [(ConfigKey::RetentionBytes, 1 << 30), (ConfigKey::RetentionMs, 86_400_000)];

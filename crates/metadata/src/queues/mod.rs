@@ -6,15 +6,13 @@
 //! that predate the defaults, and `encoding` has the formats.
 
 mod amendment;
-mod change;
+pub(crate) mod change;
 mod encoding;
 mod exchange;
 mod legacy;
-mod limits;
-mod protection;
-mod readers;
+pub(crate) mod limits;
 mod routes;
-mod upgrade;
+mod routing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,10 +28,10 @@ pub use self::exchange::{
     Binding, Destination, Exchange, ExchangeKind, HeaderMatch, Hop, RoutedHeader,
 };
 pub use self::limits::{AWAITED_QUEUES_MAX, EXCHANGE_BYTES_MAX};
-pub(crate) use self::protection::QUEUE_PROTECTION;
-pub use self::readers::QUEUE_TOPIC_RETENTION;
 pub use self::routes::{RouteId, RouteRef};
-use crate::diff::differing;
+pub(crate) use crate::config_spec::QUEUE_PROTECTION;
+use crate::differences::differing;
+pub use crate::queues::limits::QUEUE_TOPIC_RETENTION;
 
 /// The most queues in a cluster.
 pub const QUEUES_MAX: usize = 100_000;
@@ -51,15 +49,15 @@ pub const BINDINGS_MAX: usize = 100_000;
 /// - The topic of each queue is live, and the destination of each binding exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueTables {
-    queues: OrdMap<QueueId, Arc<Queue>>,
+    pub(crate) queues: OrdMap<QueueId, Arc<Queue>>,
     names: OrdMap<QualifiedName, QueueId>,
     topics: OrdSet<(TopicId, QueueId)>,
     exchanges: BTreeMap<QualifiedName, Arc<Exchange>>,
     share_groups: BTreeMap<GroupName, BTreeMap<String, String>>,
     /// The protected topics that have outlived a queue, which may have finished their records.
-    used_topics: BTreeSet<TopicId>,
+    pub(crate) used_topics: BTreeSet<TopicId>,
     /// See [`Machine::predates_vouching`](crate::Machine::predates_vouching).
-    vouching_since: Option<Timestamp>,
+    pub(crate) vouching_since: Option<Timestamp>,
 }
 
 inventory!(QueueTables {
@@ -144,13 +142,13 @@ impl QueueTables {
         differing(&before.queues, &self.queues).map(|queue| queue.topic)
     }
 
-    fn insert(&mut self, queue: Queue) {
+    pub(crate) fn insert(&mut self, queue: Queue) {
         self.names.insert(queue.name.clone(), queue.id);
         self.topics.insert((queue.topic, queue.id));
         self.queues.insert(queue.id, Arc::new(queue));
     }
 
-    fn remove(&mut self, id: QueueId) {
+    pub(crate) fn remove(&mut self, id: QueueId) {
         let Some(queue) = self.queues.remove(&id) else { return };
         self.names.remove(&queue.name);
         self.topics.remove(&(queue.topic, id));

@@ -5,10 +5,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use tidelog_state::queue::{DeadLetterTarget, Delegator, QualifiedName, Queue, QueueId};
-use tidelog_types::Timestamp;
 
 use super::{Binding, Exchange, QueueTables};
-use crate::Machine;
 
 /// Identifies a route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,7 +116,7 @@ impl QueueTables {
     }
 
     /// Returns `None` if the route does not exist.
-    pub(super) fn set_user(&mut self, route: &RouteId, user: Option<Delegator>) -> Option<()> {
+    pub(crate) fn set_user(&mut self, route: &RouteId, user: Option<Delegator>) -> Option<()> {
         self.find_route(route)?;
         match route {
             RouteId::DeadLetters(id) => Arc::make_mut(self.queues.get_mut(id)?).delegator = user,
@@ -134,23 +132,5 @@ impl QueueTables {
             }
         }
         Some(())
-    }
-}
-
-impl Machine {
-    /// Whether a record of `queue` with this append time may have been published through AMQP, although no
-    /// broker has vouched for its batch. That holds for the records of an import or of an earlier release.
-    #[must_use]
-    pub fn predates_vouching(&self, queue: &Queue, appended: Timestamp) -> bool {
-        !self.vouches_for_routes()
-            || appended <= queue.created
-            || Some(appended) <= self.queues.vouching_since
-    }
-
-    /// Notes that the queues may now hold records that an earlier release has written.
-    pub(crate) fn restart_vouching(&mut self, now: Timestamp) {
-        if self.vouches_for_routes() && !self.queues.is_empty() {
-            self.queues_mut().vouching_since = Some(now);
-        }
     }
 }

@@ -11,7 +11,6 @@ use super::{
     SCHEMA_NUMBER_MAX, SCHEMAS_BYTES_MAX, SUBJECTS_MAX, SchemaTables, StoredSchema, Subject,
     SubjectVersion, VERSIONS_MAX,
 };
-use crate::{Machine, Outcome, Reply};
 
 /// A change to the schema registry. One that names a `revision` is rejected with
 /// `CONDITION_FAILED` if the subject has another.
@@ -54,50 +53,12 @@ pub enum Setting {
     Mode(Option<RegistryMode>),
 }
 
-impl Machine {
-    /// The schemas and subjects. The pointer changes whenever they do.
-    #[must_use]
-    pub const fn schemas(&self) -> &Arc<SchemaTables> {
-        &self.schemas
-    }
-
-    pub(crate) fn change_schemas(&mut self, change: &SchemaChange) -> Reply {
-        let before = Arc::clone(&self.schemas);
-        if matches!(change, SchemaChange::Register { id: None, schema, .. } if before.id_of(schema.guid).is_none())
-        {
-            self.avoid_source_schema_ids();
-            self.avoid_peer_schema_ids();
-        }
-        // A rejected change must skip no ids.
-        let mut tables = Arc::unwrap_or_clone(std::mem::replace(&mut self.schemas, before));
-        tables.revision += 1;
-        match change {
-            SchemaChange::Register { subject, revision, schema, id, version } => {
-                tables.check_revision(subject, *revision)?;
-                tables.register(subject, schema, *id, *version)?;
-            }
-            SchemaChange::Delete { subject, revision, versions, is_permanent } => {
-                if !tables.has_any(subject, versions, *is_permanent) {
-                    return Ok(Outcome::ConfigsSet);
-                }
-                tables.check_revision(subject, *revision)?;
-                tables.delete(subject, versions, *is_permanent)?;
-            }
-            SchemaChange::Configure(subject, setting) => {
-                tables.configure(subject.as_deref(), *setting)?;
-            }
-        }
-        self.schemas = Arc::new(tables);
-        Ok(Outcome::ConfigsSet)
-    }
-}
-
 impl SchemaTables {
-    fn check_revision(&self, subject: &str, revision: u64) -> Result<(), Rejection> {
+    pub(crate) fn check_revision(&self, subject: &str, revision: u64) -> Result<(), Rejection> {
         if self.revision(subject) == revision { Ok(()) } else { Err(changed(subject)) }
     }
 
-    fn register(
+    pub(crate) fn register(
         &mut self,
         subject: &str,
         schema: &StoredSchema,
@@ -143,12 +104,17 @@ impl SchemaTables {
     }
 
     /// Whether any of the versions is still to be deleted.
-    fn has_any(&self, subject: &str, versions: &BTreeSet<u32>, is_permanent: bool) -> bool {
+    pub(crate) fn has_any(
+        &self,
+        subject: &str,
+        versions: &BTreeSet<u32>,
+        is_permanent: bool,
+    ) -> bool {
         let find = |number| self.subject(subject)?.versions.get(number);
         versions.iter().filter_map(find).any(|version| is_permanent || !version.is_deleted)
     }
 
-    fn delete(
+    pub(crate) fn delete(
         &mut self,
         subject: &str,
         versions: &BTreeSet<u32>,
@@ -194,7 +160,11 @@ impl SchemaTables {
         Ok(())
     }
 
-    fn configure(&mut self, subject: Option<&str>, setting: Setting) -> Result<(), Rejection> {
+    pub(crate) fn configure(
+        &mut self,
+        subject: Option<&str>,
+        setting: Setting,
+    ) -> Result<(), Rejection> {
         let settings = match subject {
             Some(name) => &mut self.subject_mut(name)?.1.settings,
             None => &mut self.defaults,

@@ -5,7 +5,7 @@
 //! names the revision of the subject that was checked, and is rejected if the subject has changed
 //! since. `change` applies the commands, and `encoding` has the formats.
 
-mod change;
+pub(crate) mod change;
 mod encoding;
 
 use std::collections::BTreeMap;
@@ -155,7 +155,7 @@ pub struct SchemaTables {
     defaults: SubjectSettings,
     last_id: u32,
     /// The number of changes so far.
-    revision: u64,
+    pub(crate) revision: u64,
 }
 
 inventory!(SchemaTables {

@@ -67,7 +67,7 @@ impl Claims {
     }
 
     /// See [`TieringChange::Claim`](super::TieringChange::Claim).
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         stored: Option<ObjectId>,
         next: ObjectId,

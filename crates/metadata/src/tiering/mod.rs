@@ -4,13 +4,12 @@
 //! `policy` reads the topic configs, `change` and `restore` apply the commands, and `encoding` has
 //! the formats. `claims` identifies the store, and `plan` says what a restore must bring back.
 
-mod change;
+pub(crate) mod change;
 mod claims;
 mod encoding;
 mod legacy;
 mod plan;
 pub(crate) mod policy;
-mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,20 +31,20 @@ use crate::ConfigOverrides;
 pub struct TieringTables {
     /// The live topics that may have objects whatever their configs say, each with the topics that it
     /// was restored from, newest first.
-    ancestors: BTreeMap<TopicId, Vec<Origin>>,
-    deleted: BTreeMap<TopicId, Arc<DeletedTopic>>,
-    restoring: BTreeSet<TopicId>,
+    pub(crate) ancestors: BTreeMap<TopicId, Vec<Origin>>,
+    pub(crate) deleted: BTreeMap<TopicId, Arc<DeletedTopic>>,
+    pub(crate) restoring: BTreeSet<TopicId>,
     /// The clusters whose objects this cluster may delete.
-    taken_over: BTreeSet<ClusterId>,
+    pub(crate) taken_over: BTreeSet<ClusterId>,
     /// The cluster that this one was restored from, followed by those that it had taken over.
-    predecessors: Vec<ClusterId>,
-    is_restoring_cluster: bool,
-    queue_id_base: u64,
+    pub(crate) predecessors: Vec<ClusterId>,
+    pub(crate) is_restoring_cluster: bool,
+    pub(crate) queue_id_base: u64,
     /// The token and the parts of a backup that is too large for one command.
-    staged: (u64, Vec<Arc<[u8]>>),
-    claims: Claims,
+    pub(crate) staged: (u64, Vec<Arc<[u8]>>),
+    pub(crate) claims: Claims,
     /// The ends of all running restores, and the rest of the cluster's restore.
-    plan: Arc<RestorePlan>,
+    pub(crate) plan: Arc<RestorePlan>,
 }
 
 inventory!(TieringTables {
@@ -67,9 +66,9 @@ pub struct DeletedTopic {
     pub origins: Vec<Origin>,
     /// Whether its objects are being deleted, so that it cannot be restored.
     pub is_expired: bool,
-    is_read_only: bool,
-    replication_factor: u32,
-    configs: ConfigOverrides,
+    pub(crate) is_read_only: bool,
+    pub(crate) replication_factor: u32,
+    pub(crate) configs: ConfigOverrides,
 }
 
 inventory!(DeletedTopic {

@@ -12,7 +12,6 @@ mod layout;
 mod native;
 mod oauth;
 mod registry;
-mod sasl;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -22,7 +22,7 @@ use tracing::info;
 use super::{Access, QueueHandle, Response};
 use crate::relay::Target;
 use crate::{
-    Action, Held, QualifiedName, QueueRuntime, ReceiveOptions, digest, without_dead_letter_headers,
+    Action, AfterRedrive, Held, QualifiedName, ReceiveOptions, digest, without_dead_letter_headers,
 };
 
 /// Which dead letters to move, and where.
@@ -189,9 +189,8 @@ impl QueueHandle {
             }
         }
         let core = &self.target.core;
-        if let Some(after_redrive) = core.runtime::<QueueRuntime>().after_redrive {
-            after_redrive(core, &self.target.cluster, self.queue().topic).await;
-        }
+        let AfterRedrive(after_redrive) = core.runtime();
+        after_redrive(core, &self.target.cluster, self.queue().topic).await;
         taken.into_iter().for_each(|held| held.settle(Action::Ack));
         result
     }

@@ -24,21 +24,12 @@ mod active;
 mod boundary;
 mod budget;
 mod consumers;
-mod cursor;
 mod dead_letters;
 mod dedup;
 mod dispatcher;
-mod dying;
-mod idle;
-mod lanes;
-mod leasing;
-mod length;
 mod letter;
-mod position;
-mod progress;
 mod records;
 mod stored;
-mod tally;
 mod targets;
 
 use std::sync::Arc;
@@ -56,7 +47,7 @@ use tidelog_types::{LogIndex, PartitionId, RaftGroupId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-pub(crate) use self::progress::{ProgressBoard, QueueStatus};
+pub(crate) use crate::leader::active::progress::{ProgressBoard, QueueStatus};
 use crate::{Queue, QueueId, QueueRuntime, deleted, interrupted};
 
 /// How often the broker restarts the dispatchers that have ended, if no call or metadata change

@@ -14,10 +14,10 @@ use tidelog_state::archive::{Damage, ObjectId, Row};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId};
 
 use super::{ask_leader, begin, busy, store_failed, to_leader};
-use crate::integrity::{Verdict, known_damage};
-use crate::leader::{Evidence, Job, Loss};
 use crate::store::{Context, concurrently, damage};
 use crate::worker::Worker;
+use crate::worker::integrity::{Verdict, known_damage};
+use crate::worker::leader::{Evidence, Job, Loss};
 use crate::{StoreError, listing};
 
 /// The most objects that one call checks, and the most bytes that it downloads.

@@ -17,11 +17,11 @@ use super::{
     ROUTE_TIMEOUT, TO_LEADER, WORK_TIMEOUT, ask_leader, begin, busy, store_failed, to_leader,
     worker,
 };
-use crate::eviction::Scope;
-use crate::leader::Job;
 use crate::store::{Context, concurrently, damage};
-use crate::worker::Worker;
-use crate::{StoreError, failed, upload_order};
+use crate::worker::eviction::Scope;
+use crate::worker::leader::Job;
+use crate::worker::{Worker, upload_order};
+use crate::{StoreError, failed};
 
 /// What a flush uploads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

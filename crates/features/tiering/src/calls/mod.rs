@@ -23,9 +23,9 @@ pub(crate) use self::check::check;
 pub(crate) use self::describe::describe;
 pub(crate) use self::flush::flush;
 pub(crate) use self::restore::{restore_cluster, restore_topic};
-use crate::leader::Job;
 use crate::store::Context;
 use crate::worker::Shared;
+use crate::worker::leader::Job;
 use crate::{StoreError, TieringRuntime};
 
 /// How long a call looks for the leader, and how long that may then work.

@@ -18,7 +18,7 @@ use tidelog_types::{ErrorCode, Timestamp, TopicId};
 use tracing::info;
 
 use super::{begin, store_failed};
-use crate::custody::Intent;
+use crate::intent::Intent;
 use crate::restore::offsets::Rewind;
 use crate::restore::preview::{ClusterPreview, TopicPreview, slow_clock};
 use crate::restore::{backup, notes, repeated, report};

@@ -4,8 +4,8 @@ use tidelog_types::AUDIT_TOPIC;
 use tidelog_types::inventory::Path;
 
 use super::preview::{ClusterPreview, TopicPreview};
+use crate::dead_letters::has_unsaved_letters;
 use crate::store::Context;
-use crate::upload_order::has_unsaved_letters;
 
 /// The most names in a note.
 const NAMES_MAX: usize = 20;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::backup;
 use super::preview::missing_offsets;
-use crate::custody::Intent;
+use crate::intent::Intent;
 use crate::status::Survey;
 use crate::store::{Context, concurrently};
 use crate::{StoreError, call_failed, failed};
