@@ -111,7 +111,7 @@ fn main() -> ExitCode {
     match run(args) {
         Ok(exit) => exit,
         Err(err) => {
-            eprintln!("error: {}", tidelog::chain(&*err));
+            eprintln!("error: {}", tidelog::with_sources(&*err));
             ExitCode::FAILURE
         }
     }

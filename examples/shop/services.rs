@@ -126,7 +126,9 @@ async fn consume(
                 event.mark();
             }
             Ok(None) => return Err("the consumer has ended".into()),
-            Err(err) if err.is_retriable() => eprintln!("retrying: {}", tidelog::chain(&err)),
+            Err(err) if err.is_retriable() => {
+                eprintln!("retrying: {}", tidelog::with_sources(&err))
+            }
             Err(err) => return Err(err.into()),
         }
     }

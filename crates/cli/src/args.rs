@@ -1,15 +1,16 @@
 //! The top-level command-line definition. Each command defines its own arguments.
 
 use clap::{Parser, Subcommand};
-use tidelog_admin::{
-    acl, apply, cluster, connections, consume, context, exchange, group, key, mirror, partition,
-    produce, queue, quota, remote, route, schema, security, tail, token, topic, transaction, user,
-    why,
-};
+use tidelog_admin_access::{acl, context, quota, security, token, user};
+use tidelog_admin_apply::{apply, exchange, route};
+use tidelog_admin_cluster::connections;
+use tidelog_admin_records::{consume, key, produce, queue, tail};
+use tidelog_admin_topics::{group, partition, schema, transaction, why};
+use tidelog_admin_transfer::{mirror, remote};
 use tidelog_lab::{bench, demo, local};
 use tidelog_terminal::Globals;
 
-use crate::{debug, doctor, dump, man, server, standalone};
+use crate::{cluster, debug, doctor, dump, man, server, standalone, topic};
 
 /// A replicated, partitioned log: server, admin tool and local cluster
 #[derive(Debug, Parser)]
@@ -50,7 +51,7 @@ pub(crate) enum Command {
     Bench(bench::BenchCommand),
     /// Create, list, describe, configure and delete topics
     #[command(subcommand)]
-    Topic(TopicSubcommand),
+    Topic(topic::TopicCommand),
     /// Create and update topics, queues, schemas, users and more to match TOML files
     Apply(apply::ApplyArgs),
     /// Show how the cluster differs from TOML files
@@ -132,20 +133,6 @@ pub(crate) enum Command {
     },
     /// Write man pages for all commands to a directory
     Man(man::ManArgs),
-}
-
-/// The commands under `topic`. `produce` and `consume` are accepted here too, because users of rpk
-/// (Redpanda's CLI) are used to `topic produce` and `topic consume`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum TopicSubcommand {
-    #[command(flatten)]
-    Admin(topic::TopicCommand),
-    /// Produce records from stdin, like `tidelog produce`
-    #[command(hide = true)]
-    Produce(produce::ProduceArgs),
-    /// Print the records of topics, like `tidelog consume`
-    #[command(hide = true)]
-    Consume(consume::ConsumeArgs),
 }
 
 #[cfg(test)]

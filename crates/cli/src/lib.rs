@@ -1,8 +1,8 @@
 //! The `tidelog` binary: the broker, the admin commands and a local cluster.
 //!
 //! [`args`] defines the command line, [`help`] groups it and adds examples, and [`main`] dispatches it.
-//! Most commands are in `tidelog-admin`, and `dev`, `demo` and `bench` are in `tidelog-lab`. This crate
-//! has the commands that need a broker's code:
+//! Most commands are in the `tidelog-admin-*` crates, and `dev`, `demo` and `bench` are in `tidelog-lab`.
+//! This crate has the commands that need a broker's code:
 //!
 //! - `server` and `standalone` run a broker in this process.
 //! - `doctor`, `dump` and `debug` inspect the local machine and its data directory.
@@ -10,12 +10,14 @@
 //!
 //! # Invariants
 //!
-//! - Every command follows the rules in `tidelog-admin`. It returns an exit code or a [`Failure`], and
+//! - Every command follows the rules in `tidelog-terminal`. It returns an exit code or a [`Failure`], and
 //!   only [`main`] prints that failure.
 //! - Only this crate embeds the id of the commit, so a new commit rebuilds no other.
 
 pub mod args;
 mod cgroup;
+mod cluster;
+mod configuration;
 mod debug;
 mod doctor;
 mod dump;
@@ -23,6 +25,7 @@ pub mod help;
 mod man;
 mod server;
 mod standalone;
+mod topic;
 mod version;
 
 use std::io::{self, Write};
@@ -30,20 +33,21 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue};
-use tidelog_admin::{
-    acl, apply, cluster, connections, consume, context, exchange, group, key, mirror, partition,
-    produce, queue, quota, remote, route, schema, security, tail, token, topic, transaction, user,
-    why,
-};
+use tidelog_admin_access::{acl, context, quota, security, token, user};
+use tidelog_admin_apply::{apply, exchange, route};
+use tidelog_admin_cluster::connections;
+use tidelog_admin_records::{consume, key, produce, queue, tail};
+use tidelog_admin_topics::{group, partition, schema, transaction, why};
+use tidelog_admin_transfer::{mirror, remote};
 use tidelog_broker::config::{UnknownVariable, unknown_variables};
 use tidelog_lab::bench;
 pub use tidelog_lab::{audit, demo, local};
 use tidelog_terminal::redaction::hide_tokens;
-pub use tidelog_terminal::{Failure, Zone, chain};
+pub use tidelog_terminal::{Failure, Zone, with_sources};
 use tidelog_terminal::{block_on, report, warn};
 use tidelog_text::escape_controls;
 
-use self::args::{Cli, Command, TopicSubcommand};
+use self::args::{Cli, Command};
 
 /// Parses this process's arguments, runs the command, and returns its exit code.
 pub fn main() -> ExitCode {
@@ -88,15 +92,11 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Standalone(args) => standalone::run(globals, &args),
         Command::Demo(args) => demo::run(globals, args),
         Command::Bench(command) => bench::run(globals, command),
-        Command::Topic(TopicSubcommand::Admin(command)) => topic::run(globals, command),
+        Command::Topic(command) => topic::run(globals, command),
         Command::Apply(args) => apply::apply(globals, &args),
         Command::Diff(args) => apply::diff(globals, &args),
-        Command::Produce(args) | Command::Topic(TopicSubcommand::Produce(args)) => {
-            block_on(produce::run(globals, &args))
-        }
-        Command::Consume(args) | Command::Topic(TopicSubcommand::Consume(args)) => {
-            block_on(consume::run(globals, &args))
-        }
+        Command::Produce(args) => block_on(produce::run(globals, &args)),
+        Command::Consume(args) => block_on(consume::run(globals, &args)),
         Command::Tail(args) => block_on(tail::run(globals, &args)),
         Command::Queue(command) => queue::run(globals, command),
         Command::Exchange(command) => block_on(exchange::run(globals, command)),

@@ -1,7 +1,7 @@
 //! `tidelog server`: runs one broker until it receives a signal.
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,14 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use futures_util::future::{FutureExt, LocalBoxFuture};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tidelog_broker::config::{ConfigError, LogConfig, LogFormat, MemoryFit};
+use tidelog_broker::config::{LogConfig, LogFormat, MemoryFit};
 use tidelog_broker::{Broker, Config, Environment, LogFilter, StartError, logging};
 use tidelog_lab::local;
-use tidelog_terminal::{Failure, Globals, Interrupt, chain, parse_duration, runtime};
+use tidelog_terminal::{Failure, Globals, Interrupt, parse_duration, runtime, with_sources};
 use tracing::{error, info, warn};
 
-use crate::{cgroup, doctor, version};
+use crate::configuration::{load, variables};
+use crate::{doctor, version};
 
 /// Arguments of `tidelog server`.
 #[derive(Args, Debug)]
@@ -150,7 +151,7 @@ impl ServerArgs {
     /// Loads the configuration. Flags override the environment, which overrides the file.
     fn load(&self) -> Result<(Config, Option<MemoryFit>), Failure> {
         let (mut config, fit) = load(self.config.as_deref())
-            .map_err(|error| self.with_hint(Failure::usage(chain(&error))))?;
+            .map_err(|error| self.with_hint(Failure::usage(with_sources(&error))))?;
         match self.log_format {
             Some(LogFormatArg::Text) => config.log.format = LogFormat::Text,
             Some(LogFormatArg::Json) => config.log.format = LogFormat::Json,
@@ -175,19 +176,6 @@ impl ServerArgs {
             ),
         }
     }
-}
-
-/// Loads the configuration from `file` and this process's environment, and fits it to the memory limit.
-pub(crate) fn load(file: Option<&Path>) -> Result<(Config, Option<MemoryFit>), ConfigError> {
-    Config::load_within(file, variables(), cgroup::memory_limit())
-}
-
-/// This process's environment.
-pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
-    // Skip environment variables that are not valid UTF-8, on which `std::env::vars` would panic.
-    // Tidelog's own keys and values are ASCII.
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 async fn serve(

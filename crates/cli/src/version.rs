@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
-use tidelog_admin::backup;
+use tidelog_admin_transfer::backup;
 use tidelog_broker::{Format, formats};
 use tidelog_terminal::{Column, Failure, Globals, Page, output};
 use tidelog_types::{FEATURES, Feature, FeatureLevels};

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tidelog_text::expand_home;
 
 use crate::saved_path::saved_path;
-use crate::{Failure, Login, shell_word};
+use crate::{Failure, shell_word};
 
 pub(crate) const TOKEN: &str = "TIDELOG_TOKEN";
 const TOKEN_FILE: &str = "TIDELOG_TOKEN_FILE";
@@ -162,6 +162,25 @@ impl fmt::Display for CredentialOptions {
         ];
         f.write_str(&Vec::from_iter(words.into_iter().flatten()).join(" "))
     }
+}
+
+/// A secret that authenticates the caller.
+#[derive(Clone)]
+pub enum Login {
+    /// `file` is set if the client can read the token from it again, after it was renewed.
+    Token {
+        /// The token.
+        token: String,
+        /// The file that it came from.
+        file: Option<PathBuf>,
+    },
+    /// A user with a password.
+    Password {
+        /// The user's name.
+        user: String,
+        /// The password.
+        password: String,
+    },
 }
 
 #[cfg(test)]

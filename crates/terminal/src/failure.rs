@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::{fmt, io};
 
 use tidelog_text::escape_controls;
-use tidelog_types::ErrorCode;
+use tidelog_types::{ErrorCode, with_sources};
 
 use crate::redaction::hide_tokens;
 
@@ -74,7 +74,7 @@ impl Failure {
     /// Creates a failure whose message starts with `doing`, such as "cannot read the file",
     /// followed by the error `source` and its causes.
     pub fn because(doing: impl fmt::Display, source: &(dyn Error + 'static)) -> Self {
-        Self::new(format!("{doing}: {}", chain(source)))
+        Self::new(format!("{doing}: {}", with_sources(source)))
     }
 
     /// Sets the exit code.
@@ -171,26 +171,10 @@ impl Error for Failure {}
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        let mut failure = Self::new(chain(&error));
+        let mut failure = Self::new(with_sources(&error));
         failure.quiet = error.kind() == io::ErrorKind::BrokenPipe;
         failure
     }
-}
-
-/// Formats an error and its causes on one line. Skips a cause that the message already ends with.
-#[must_use]
-pub fn chain(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let message = error.to_string();
-        if !text.ends_with(&message) {
-            text.push_str(": ");
-            text.push_str(&message);
-        }
-        cause = error.source();
-    }
-    text.replace('\n', " ")
 }
 
 #[cfg(test)]

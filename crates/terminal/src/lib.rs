@@ -6,15 +6,27 @@
 //! [`Failure`]. [`record`] parses and prints records, and [`certificates`] manages the directory of CAs
 //! for `security` and `dev`.
 //!
+//! An admin command reaches a cluster only through the public API of `tidelog-client`, so any program can
+//! do what it does. It connects, validates its request (with a dry run on the broker where there is one),
+//! asks for confirmation if it is destructive, applies it, and passes a serializable result to [`Output`].
+//! Whatever two of the `tidelog-admin-*` crates need is here, so that an edit rebuilds only one of them.
+//!
 //! # Invariants
 //!
-//! - Only [`Output`] and the printers of records write to stdout.
-//! - A message on stderr has its control characters escaped and its tokens hidden.
-//! - A [`Failure`] carries its exit code, so commands agree on those codes.
+//! - Only [`Output`] and the printers of records write to stdout. Progress, prompts, warnings and errors
+//!   go to stderr, with their control characters escaped and their tokens hidden.
+//! - Scripts depend on the JSON fields, the tab-separated columns and the exit codes, so these stay
+//!   compatible across releases.
+//! - A command returns an exit code or a [`Failure`], which carries one. A command on several items
+//!   continues after an item fails, and exits with 3 if only some succeeded.
+//! - Text from users and clients is escaped, so that it cannot forge a row or an error line.
+//! - No option takes a secret, and no message quotes one.
+//! - Without a terminal, a command that needs confirmation fails unless `-y` is set.
 
 pub mod address;
 pub mod certificates;
 mod codec;
+pub mod config_value;
 mod confirm;
 pub mod connection;
 pub mod contexts;
@@ -22,16 +34,20 @@ pub mod credentials;
 mod failure;
 mod globals;
 mod interrupt;
+pub mod key_hash;
 mod login;
 pub mod moment;
+pub mod names;
 mod outcomes;
 pub mod output;
+pub mod position;
 pub mod principal;
 pub mod progress;
 pub mod record;
 pub mod redaction;
 pub mod runtime;
 mod saved_path;
+pub mod schemas;
 pub mod secret;
 mod signals;
 mod stderr;
@@ -40,15 +56,15 @@ mod text;
 pub mod tls;
 mod waiting;
 
-pub use tidelog_types::{plural, shell_word, thousands};
+pub use tidelog_types::{plural, shell_word, thousands, with_sources};
 
+pub use crate::credentials::Login;
 pub use codec::Codec;
 pub use confirm::{confirm, confirm_local, is_interactive};
 pub use credentials::CredentialOptions;
-pub use failure::{DENIED, Exit, Failure, chain};
+pub use failure::{DENIED, Exit, Failure};
 pub use globals::Globals;
 pub use interrupt::Interrupt;
-pub use login::Login;
 pub use moment::{Zone, parse_duration};
 pub use outcomes::Outcomes;
 pub use output::{Color, Column, Format, Output, Page};

@@ -1,33 +1,13 @@
 //! Reads the token or password that a command logs in with.
 
 use std::fmt;
-use std::path::PathBuf;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tidelog_client::Credentials;
 
-use crate::credentials::{PASSWORD, TOKEN, USER};
+use crate::credentials::{Login, PASSWORD, TOKEN, USER};
 use crate::{CredentialOptions, Failure, Globals, secret};
-
-/// A secret that authenticates the caller.
-#[derive(Clone)]
-pub enum Login {
-    /// `file` is set if the client can read the token from it again, after it was renewed.
-    Token {
-        /// The token.
-        token: String,
-        /// The file that it came from.
-        file: Option<PathBuf>,
-    },
-    /// A user with a password.
-    Password {
-        /// The user's name.
-        user: String,
-        /// The password.
-        password: String,
-    },
-}
 
 impl Login {
     /// Reads the secret that `options` refer to. Later calls return the same secret.

@@ -25,10 +25,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("client", &["base/tls", "base/types", "proto"]),
     ("testing", &["base/", "broker"]),
     ("workload", &["base/types", "client"]),
-    ("terminal", &["base/", "client"]),
-    ("admin", &["base/", "client", "metadata", "terminal"]),
+    ("terminal", &["base/", "client", "metadata"]),
+    ("admin/cluster", &["admin/topics", "base/", "client", "terminal"]),
+    ("admin/", &["base/", "client", "metadata", "terminal"]),
     ("lab", &["base/", "client", "core", "terminal", "workload"]),
-    ("cli", &["admin", "base/", "broker", "client", "lab", "log", "terminal"]),
+    ("cli", &["admin/", "base/", "broker", "client", "lab", "log", "terminal"]),
     // The checker verifies the other crates, so it must not share code with them.
     ("checker", &[]),
 ];

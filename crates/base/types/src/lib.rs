@@ -65,6 +65,7 @@ pub mod schema;
 mod shell_word;
 pub mod sync;
 pub mod transaction;
+mod trees;
 pub mod user;
 mod wording;
 
@@ -88,6 +89,8 @@ pub use names::{
 pub use positions::{LogIndex, LogPosition, Offset, Term, Timestamp};
 #[doc(hidden)]
 pub use shell_word::shell_word;
+#[doc(hidden)]
+pub use trees::{CollectTree, Tree};
 #[doc(hidden)]
 pub use wording::{plural, thousands, with_sources};
 

@@ -9,11 +9,20 @@ pub fn plural(count: impl TryInto<u64> + std::fmt::Display + Copy, noun: &str) -
     format!("{count} {noun}{ending}")
 }
 
-/// Formats an error and its chain of sources as one line, separated by colons.
+/// Formats an error and its causes on one line. Skips a cause that the message already ends with.
 #[must_use]
 pub fn with_sources(error: &dyn Error) -> String {
-    let errors = std::iter::successors(Some(error), |&error| error.source());
-    Vec::from_iter(errors.map(ToString::to_string)).join(": ")
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        let message = error.to_string();
+        if !text.ends_with(&message) {
+            text.push_str(": ");
+            text.push_str(&message);
+        }
+        cause = error.source();
+    }
+    text.replace('\n', " ")
 }
 
 /// Formats `1234567` as `1,234,567`.

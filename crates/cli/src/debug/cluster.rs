@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::Serialize;
-use tidelog_admin::group::{GroupView, PartitionLag};
-use tidelog_admin::topic::{TopicView, describe_with_offsets};
-use tidelog_admin::{cluster, group, partition};
+use tidelog_admin_cluster::cluster;
+use tidelog_admin_topics::group::{GroupView, PartitionLag};
+use tidelog_admin_topics::topic::{TopicView, describe_with_offsets};
+use tidelog_admin_topics::{group, partition};
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, Listener};
 use tidelog_lab::local::http_get_with;
@@ -58,11 +59,11 @@ pub(super) async fn gather(globals: &Globals, bundle: &mut Bundle) -> Result<(),
             return Ok(());
         }
     };
-    let info = async { json("cluster.info", &cluster::info(&client).await?) };
+    let info = async { json("cluster.info", &cluster::info::fetch(&client).await?) };
     bundle.take(name("info"), info).await?;
-    let health = async { json("cluster.health", &cluster::health(&client).await?) };
+    let health = async { json("cluster.health", &cluster::health::fetch(&client).await?) };
     bundle.take(name("health"), health).await?;
-    let brokers = async { json_list("cluster.brokers", &cluster::brokers(&client).await?) };
+    let brokers = async { json_list("cluster.brokers", &cluster::brokers::fetch(&client).await?) };
     bundle.take(name("brokers"), brokers).await?;
     let topics = async { json("debug.topics", &topics(&client).await?) };
     bundle.take(name("topics"), topics).await?;

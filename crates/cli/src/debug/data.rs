@@ -7,7 +7,7 @@ use serde::Serialize;
 use tidelog_log::disk::OsDisk;
 use tidelog_log::dump;
 use tidelog_terminal::output::{json, json_list};
-use tidelog_terminal::{Failure, chain};
+use tidelog_terminal::{Failure, with_sources};
 
 use crate::debug::contents::Bundle;
 
@@ -64,7 +64,7 @@ pub(super) fn gather(dir: &Path, bundle: &mut Bundle) -> Result<(), Failure> {
     bundle
         .put("data/files.json".to_owned(), listed.and_then(|files| json("debug.files", &files)))?;
     let votes = dump::votes(&OsDisk, &dir.join("votes.log"));
-    let votes = votes.map_err(|error| Failure::new(chain(&error)));
+    let votes = votes.map_err(|error| Failure::new(with_sources(&error)));
     let votes = votes.and_then(|votes| json_list("dump.votes", &crate::dump::votes(&votes)));
     bundle.put("data/votes.json".to_owned(), votes)?;
     let identity = fs::read(dir.join(IDENTITY));
@@ -86,7 +86,7 @@ fn head(dir: &Path, path: &str) -> Segment {
             };
             (Some(head), None)
         }
-        Err(error) => (None, Some(chain(&error))),
+        Err(error) => (None, Some(with_sources(&error))),
     };
     Segment { path: path.to_owned(), head, problem }
 }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::SystemTime;
 
 use tidelog_broker::{Config, StartError, TlsListener};
-use tidelog_terminal::chain;
+use tidelog_terminal::with_sources;
 use tidelog_tls::{Certificate, format_time};
 
 use super::finding::Finding;
@@ -21,7 +21,7 @@ pub(super) fn inspect(config: &Config) -> Vec<Finding> {
 fn judge(listener: Result<TlsListener, StartError>, config: &Config) -> Vec<Finding> {
     let listener = match listener {
         Ok(listener) => listener,
-        Err(error) => return vec![Finding::fail(CHECK, chain(&error), RENEW)],
+        Err(error) => return vec![Finding::fail(CHECK, with_sources(&error), RENEW)],
     };
     let (name, chain) = (listener.id(), listener.chain());
     let subject = format!("the certificate of the {name} listener");

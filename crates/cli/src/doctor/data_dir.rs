@@ -5,7 +5,7 @@ use std::{fs, io};
 
 use tidelog_broker::{Identity, IdentityError};
 use tidelog_log::disk::{DataLock, LockError, OsDisk};
-use tidelog_terminal::chain;
+use tidelog_terminal::with_sources;
 use tidelog_types::BrokerId;
 
 use super::finding::Finding;
@@ -101,15 +101,19 @@ fn judge_lock(seen: Result<(), LockError>, is_running: bool) -> Finding {
         Ok(()) => Finding::ok(LOCK, "no broker is using the data directory"),
         Err(error) if is_running => Finding::note(
             LOCK,
-            chain(&error),
+            with_sources(&error),
             "this broker is running: restart it to apply changes",
         ),
-        Err(error @ LockError::InUse { .. }) => {
-            Finding::fail(LOCK, chain(&error), "stop that process, or choose another data_dir")
-        }
-        Err(error) => {
-            Finding::fail(LOCK, chain(&error), "make the lock file writable for the broker's user")
-        }
+        Err(error @ LockError::InUse { .. }) => Finding::fail(
+            LOCK,
+            with_sources(&error),
+            "stop that process, or choose another data_dir",
+        ),
+        Err(error) => Finding::fail(
+            LOCK,
+            with_sources(&error),
+            "make the lock file writable for the broker's user",
+        ),
     }
 }
 
@@ -124,7 +128,7 @@ fn judge_identity(seen: Result<Option<Identity>, IdentityError>) -> Finding {
         }
         Err(error) => Finding::fail(
             IDENTITY,
-            chain(&error),
+            with_sources(&error),
             "see docs/runbook.md for how to replace a broker's disk",
         ),
     }

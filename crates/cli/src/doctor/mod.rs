@@ -25,7 +25,7 @@ use tidelog_broker::Config;
 use tidelog_terminal::{Exit, Failure, Globals, block_on, warn};
 use tidelog_types::BrokerId;
 
-use crate::server;
+use crate::configuration;
 use finding::{Finding, Level, page};
 
 const KIND: &str = "doctor";
@@ -41,7 +41,7 @@ pub(crate) struct DoctorArgs {
 
 /// Runs all checks and prints the findings.
 pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Failure> {
-    let findings = match server::load(args.config.as_deref()) {
+    let findings = match configuration::load(args.config.as_deref()) {
         Ok((config, _)) => block_on(async { Ok(inspect(&config).await) })?,
         Err(error) => {
             let advice = match args.config {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tidelog_admin::apply::StartupFiles;
+use tidelog_admin_apply::apply::StartupFiles;
 use tidelog_broker::config::AuthorizationMode;
 use tidelog_broker::{Broker, LogFilter, StartError};
 use tidelog_client::Client;
@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep};
 use self::advertise::Advertised;
 use self::gate::Gate;
 use self::settings::Standalone;
-use crate::server;
+use crate::{configuration, server};
 pub(crate) use args::StandaloneArgs;
 
 /// How long the broker may take to become ready, which includes opening the data of an earlier run.
@@ -49,7 +49,7 @@ pub(crate) fn run(globals: &Globals, args: &StandaloneArgs) -> Result<ExitCode, 
     if let Some(path) = &args.advertise_file {
         advertised.wait_for_file(path)?;
     }
-    let variables = server::variables().collect();
+    let variables = configuration::variables().collect();
     let (standalone, _dir) = Standalone::configure(args, &advertised, variables)?;
     if let Some(problem) = advertised.unreachable_host(&standalone.settings) {
         warn(globals.color(), &problem);

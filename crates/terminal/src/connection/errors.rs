@@ -3,14 +3,14 @@
 use tidelog_client::{CommitError, ConnectFailure, Error, ErrorCode, ReadError};
 use tidelog_text::{DURATION_UNITS, SIZE_UNITS};
 
-use crate::{Failure, chain};
+use crate::{Failure, with_sources};
 
 /// The client's placeholder address for an error that does not come from a specific broker.
 const ANY_BROKER: &str = "any";
 
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
-        let failure = Self::new(chain(&error));
+        let failure = Self::new(with_sources(&error));
         match error {
             ReadError::OffsetOutOfRange { .. } => failure
                 .code(Some(ErrorCode::OffsetOutOfRange))
@@ -32,7 +32,7 @@ impl From<ReadError> for Failure {
 impl From<CommitError> for Failure {
     fn from(error: CommitError) -> Self {
         let code: Option<ErrorCode> = error.code();
-        let failure = Self::new(chain(&error)).code(code);
+        let failure = Self::new(with_sources(&error)).code(code);
         failure.next_step(match error {
             CommitError::Leave(_) => {
                 "this member's partitions are reassigned after the 10 s session timeout"
@@ -52,8 +52,8 @@ impl From<Error> for Failure {
                     address => format!("{message} ({name}, broker {address})"),
                 }
             }
-            (error, Some(code)) => format!("{} ({code})", chain(error)),
-            (error, None) => chain(error),
+            (error, Some(code)) => format!("{} ({code})", with_sources(error)),
+            (error, None) => with_sources(error),
         };
         let message =
             match units(&message).filter(|_| error.code() == Some(ErrorCode::InvalidConfig)) {

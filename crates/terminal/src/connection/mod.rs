@@ -2,10 +2,12 @@
 
 mod errors;
 pub mod offsets;
+pub mod readers;
 mod risks;
 mod topics;
 mod unconfirmed;
 mod warnings;
+pub mod write_mode;
 mod wrong_port;
 
 use std::sync::Once;

@@ -1,5 +1,7 @@
 //! The text and JSON formats of records on stdin and stdout.
 
+pub mod bounded;
+pub mod conversion;
 mod format;
 mod input;
 mod json;

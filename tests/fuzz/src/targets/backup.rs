@@ -1,6 +1,6 @@
 //! Backup files, as the command line reads them.
 
-use tidelog_admin::backup::rewritten;
+use tidelog_admin_transfer::backup::rewritten;
 
 use crate::engine::Target;
 
@@ -11,7 +11,9 @@ const DIGITS: usize = 8;
 
 pub(super) const BACKUP: Target = Target {
     name: "backup",
-    samples: || vec![include_bytes!("../../../../crates/admin/src/backup/golden.backup").to_vec()],
+    samples: || {
+        vec![include_bytes!("../../../../crates/admin/transfer/src/backup/golden.backup").to_vec()]
+    },
     run: |input| {
         let verdict = super::verdict(rewritten(input), |once| {
             let again = rewritten(&once).expect("it was just written");
