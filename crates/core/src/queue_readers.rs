@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tidelog_metadata::{Command, Machine, QueueChange};
 use tidelog_raft::Coordinator;
-use tidelog_types::TopicId;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{CollectTree, TopicId};
 use tokio::task::consume_budget;
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -48,7 +48,7 @@ impl Readers {
         let mut readers = self.0.locked();
         readers.retain(|_, (connection, _)| connection.strong_count() > 0);
         let lasting = readers.extract_if(.., |_, (_, since)| since.elapsed() >= READER_AGE_MIN);
-        lasting.map(|(topic, _)| topic).collect()
+        lasting.map(|(topic, _)| topic).collect_tree()
     }
 }
 

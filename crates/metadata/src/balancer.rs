@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use tidelog_types::{BrokerId, FeatureLevel, RaftGroupId, Timestamp};
+use tidelog_types::{BrokerId, FeatureLevel, RaftGroupId, Timestamp, Tree};
 
 /// For this long after a move, the balancer does not undo it only to even out the load.
 const CALM_MS: i64 = 3_600_000;
@@ -165,7 +165,7 @@ impl MoveRecord {
 impl BalancerTables {
     pub(crate) fn of_new_cluster(level: FeatureLevel) -> Arc<Self> {
         let mode = (ClusterSetting::Mode, BalancerMode::On as u64);
-        let settings = BTreeMap::from_iter((level >= FeatureLevel::BALANCER).then_some(mode));
+        let settings = BTreeMap::from_items((level >= FeatureLevel::BALANCER).then_some(mode));
         Arc::new(Self { settings, moves: OrdMap::new() })
     }
 

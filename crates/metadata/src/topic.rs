@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, LogPosition, NodeId, Term, Timestamp, TopicId, TopicName};
+use tidelog_types::{
+    BrokerId, CollectTree, LogPosition, NodeId, Term, Timestamp, TopicId, TopicName,
+};
 
 use crate::ConfigOverrides;
 
@@ -150,7 +152,7 @@ impl Partition {
         let voters = self.voters.iter().map(|node| node.broker);
         let needed = self.leaving.iter().filter(|leaving| !leaving.released);
         let needed = needed.map(|leaving| leaving.node.broker);
-        self.replicas.iter().copied().chain(voters).chain(needed).collect()
+        self.replicas.iter().copied().chain(voters).chain(needed).collect_tree()
     }
 
     /// Whether a majority of the last reported voters satisfy the predicate `counts`.

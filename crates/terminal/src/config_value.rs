@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::{Color, warn};
 use tidelog_metadata::ConfigSpec;
 use tidelog_text::convert_units;
+use tidelog_types::CollectTree;
+
+use crate::{Color, warn};
 
 /// Returns a value in the spelling that brokers report, so that equivalent values compare equal.
 /// A value that isn't understood is returned as it is, for the broker to reject.
@@ -29,7 +31,7 @@ pub fn normalize(key: &str, value: &str) -> String {
 /// Sorts a comma-separated list. `kafka-configs.sh` puts such lists in square brackets.
 fn sorted_list(value: &str) -> String {
     let list = value.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(value);
-    let items: BTreeSet<&str> = list.split(',').map(str::trim).collect();
+    let items: BTreeSet<&str> = list.split(',').map(str::trim).collect_tree();
     Vec::from_iter(items).join(",")
 }
 
@@ -40,7 +42,7 @@ pub fn has_no_effect(key: &str) -> bool {
 
 /// Prints a warning for each config being set that has no effect.
 pub fn warn_if_ignored<'a>(color: Color, keys: impl IntoIterator<Item = &'a String>) {
-    let ignored: BTreeSet<_> = keys.into_iter().filter(|key| has_no_effect(key)).collect();
+    let ignored: BTreeSet<_> = keys.into_iter().filter(|key| has_no_effect(key)).collect_tree();
     for key in ignored {
         warn(color, &format!("{key} has no effect: {}", why_ignored(key)));
     }

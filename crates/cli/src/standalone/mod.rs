@@ -25,6 +25,7 @@ use tidelog_broker::config::AuthorizationMode;
 use tidelog_broker::{Broker, LogFilter, StartError};
 use tidelog_client::Client;
 use tidelog_terminal::{Failure, Globals, Interrupt, warn};
+use tidelog_types::CollectTree;
 use tokio::time::{Instant, sleep};
 
 use self::advertise::Advertised;
@@ -49,7 +50,7 @@ pub(crate) fn run(globals: &Globals, args: &StandaloneArgs) -> Result<ExitCode, 
     if let Some(path) = &args.advertise_file {
         advertised.wait_for_file(path)?;
     }
-    let variables = configuration::variables().collect();
+    let variables = configuration::variables().collect_tree();
     let (standalone, _dir) = Standalone::configure(args, &advertised, variables)?;
     if let Some(problem) = advertised.unreachable_host(&standalone.settings) {
         warn(globals.color(), &problem);

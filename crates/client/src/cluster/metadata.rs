@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use tidelog_proto::v1;
 use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
+use tidelog_types::{BrokerId, CollectTree, PartitionId, TopicName, TopicPartition};
 
 use super::broker_list::BrokerListSchedule;
 
@@ -98,7 +98,7 @@ impl Metadata {
             return;
         }
         let named = brokers.iter().filter(|broker| !broker.address.is_empty());
-        known.brokers = named.map(|broker| (broker.id, broker.address.clone())).collect();
+        known.brokers = named.map(|broker| (broker.id, broker.address.clone())).collect_tree();
         self.broker_list.note_refresh();
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidelog_types::TopicPartition;
+use tidelog_types::{CollectTree, TopicPartition};
 use tokio::sync::watch;
 
 use super::commit::Commit;
@@ -116,7 +116,7 @@ impl ConsumerHandle {
             return Ok(BTreeMap::new());
         }
         let within = self.core.cluster.request_timeout();
-        Ok(self.core.calls.fetch(&partitions, within).await?.into_iter().collect())
+        Ok(self.core.calls.fetch(&partitions, within).await?.into_iter().collect_tree())
     }
 
     /// Moves this consumer's position in a partition. Records that you already marked as processed

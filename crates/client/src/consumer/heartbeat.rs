@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1;
-use tidelog_types::TopicPartition;
+use tidelog_types::{CollectTree, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::core::{Core, Subscription};
@@ -225,7 +225,7 @@ impl TargetAssignment {
 /// that the consumer has not started reading, because the coordinator treats an unlisted partition
 /// as released.
 fn owned_partitions(core: &Core, target: Option<&TargetAssignment>) -> v1::Holdings {
-    let mut names = core.owned().iter().map(|r| r.partition.clone()).collect::<BTreeSet<_>>();
+    let mut names = core.owned().iter().map(|r| r.partition.clone()).collect_tree::<BTreeSet<_>>();
     if let Some(target) = target {
         names.extend(target.partitions.keys().cloned());
     }

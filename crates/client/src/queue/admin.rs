@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1::{self, OffsetBound, OffsetSpec};
-use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
+use tidelog_types::{CollectTree, Offset, PartitionId, Timestamp, TopicName};
 
 use super::{Calls, Queue, call, millis, offset};
 use crate::cluster::{ANY_BROKER, Cluster};
@@ -349,7 +349,7 @@ fn progress(wire: v1::QueuePartition) -> Result<QueueProgress, Error> {
         start: offset(wire.start_offset)?,
         oldest: wire.oldest_time_ms.map(Timestamp),
         dead_letter_error: Some(wire.dead_letter_error).filter(|error| !error.is_empty()),
-        drops: wire.drops.into_iter().map(|drops| (drops.reason, drops.records)).collect(),
+        drops: wire.drops.into_iter().map(|drops| (drops.reason, drops.records)).collect_tree(),
         set_aside_count: wire.set_aside_count,
         set_aside: set_aside.collect::<Result<_, Error>>()?,
         misplaced: wire.misplaced,

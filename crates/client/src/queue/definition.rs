@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_proto::v1;
+use tidelog_types::CollectTree;
 
 use super::{Calls, Queue, RouteUser, topology};
 use crate::{Client, Error};
@@ -132,6 +133,10 @@ fn definition(wire: v1::QueueDefinition) -> QueueDefinition {
         topic: wire.topic,
         owns_topic: wire.owns_topic,
         is_temporary: wire.temporary,
-        settings: wire.settings.into_iter().map(|setting| (setting.name, setting.value)).collect(),
+        settings: wire
+            .settings
+            .into_iter()
+            .map(|setting| (setting.name, setting.value))
+            .collect_tree(),
     }
 }

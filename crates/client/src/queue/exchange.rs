@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use tidelog_proto::v1;
+use tidelog_types::CollectTree;
 
 use super::{Calls, RouteUser, topology};
 use crate::{Client, Error};
@@ -257,7 +258,7 @@ pub(super) fn binding(wire: v1::ExchangeBinding) -> Binding {
             .headers
             .into_iter()
             .map(|header| (header.name, header.value.map(Vec::from)))
-            .collect(),
+            .collect_tree(),
         match_any: wire.match_any,
     }
 }

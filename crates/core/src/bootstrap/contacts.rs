@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::{join, join_all};
 use tidelog_raft::PeerIdentity;
-use tidelog_types::{BrokerId, NodeId};
+use tidelog_types::{BrokerId, CollectTree, NodeId};
 
 use super::handshake::Handshake;
 use crate::config::{Config, InitialBroker};
@@ -45,7 +45,7 @@ impl Responses {
         for (id, response) in &initial {
             response.iter().filter(|peer| peer.broker == *id).for_each(|peer| handshake.hear(peer));
         }
-        Self { initial: initial.into_iter().collect(), others }
+        Self { initial: initial.into_iter().collect_tree(), others }
     }
 
     /// The brokers that have responded.
@@ -63,7 +63,7 @@ impl Responses {
             Some((NodeId { broker: peer.broker, incarnation: peer.incarnation? }, address))
         };
         // A later entry wins, and a configured name outlasts the address that a seed resolved to.
-        others.chain(initial).filter_map(node).collect()
+        others.chain(initial).filter_map(node).collect_tree()
     }
 }
 

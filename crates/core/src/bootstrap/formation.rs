@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use tidelog_raft::PeerIdentity;
 use tidelog_state::ClusterId;
-use tidelog_types::NodeId;
+use tidelog_types::{CollectTree, NodeId};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -55,7 +55,7 @@ impl Bootstrapped {
     fn new(config: &Config, identity: Identity, responses: &Responses) -> Self {
         let first = |one: &InitialBroker| NodeId { broker: one.id, incarnation: FIRST_INCARNATION };
         let initial = config.initial_brokers.iter();
-        let initialize = identity.forming.then(|| initial.clone().map(first).collect());
+        let initialize = identity.forming.then(|| initial.clone().map(first).collect_tree());
         let mut peers = responses.nodes(config);
         if is_founder(config, &identity) {
             peers.extend(initial.map(|one| (first(one), one.address.to_string())));

@@ -17,7 +17,7 @@ use tidelog_metadata::{Machine, check_levels};
 use tidelog_proto::v1;
 use tidelog_raft::{Introduce, PeerIdentity};
 use tidelog_types::sync::RwLockExt;
-use tidelog_types::{BrokerId, FeatureLevels, NodeId, canary};
+use tidelog_types::{BrokerId, CollectTree, FeatureLevels, NodeId, canary};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
@@ -94,7 +94,7 @@ impl Handshake {
             levels,
             phase: RwLock::new(phase),
             heard: RwLock::default(),
-            initial_ids: config.initial_brokers.iter().map(|one| one.id).collect(),
+            initial_ids: config.initial_brokers.iter().map(|one| one.id).collect_tree(),
             survivors: RwLock::default(),
             empty_callers: RwLock::default(),
         }

@@ -11,7 +11,7 @@ use tidelog_raft::{
     BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig, ScrubConfig,
 };
 use tidelog_text::Endpoint;
-use tidelog_types::{NodeId, RaftGroupId, with_sources};
+use tidelog_types::{CollectTree, NodeId, RaftGroupId, with_sources};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -268,7 +268,7 @@ async fn open_metadata(
         }
         loop {
             node.connect_to_callers();
-            let others: BTreeSet<NodeId> = first.iter().copied().chain(node.live()).collect();
+            let others: BTreeSet<NodeId> = first.iter().copied().chain(node.live()).collect_tree();
             let others: Vec<NodeId> = others.into_iter().collect();
             let Err(err) = node.repair(RaftGroupId::METADATA, &others).await else { break };
             warn!(err = with_sources(&err), "failed to repair the metadata replica, retrying");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidelog_metadata::plan::{Facts, Mark};
 use tidelog_metadata::{Broker, Machine, REPLICATION_FACTOR_DEFAULT_MAX};
 use tidelog_proto::v1::{DescribeReplicasRequest, DescribeReplicasResponse, HostedReplica};
-use tidelog_types::{BrokerId, DiskUsage, PartitionId, RaftGroupId};
+use tidelog_types::{BrokerId, CollectTree, DiskUsage, PartitionId, RaftGroupId, Tree};
 
 use super::Cluster;
 
@@ -30,7 +30,7 @@ pub(crate) struct Survey {
 impl Cluster {
     /// The disks of the live brokers, where their sizes are known.
     pub(crate) fn disks(&self) -> BTreeMap<BrokerId, DiskUsage> {
-        self.node.disks().into_iter().map(|(node, usage)| (node.broker, usage)).collect()
+        self.node.disks().into_iter().map(|(node, usage)| (node.broker, usage)).collect_tree()
     }
 
     /// What this broker knows without asking the others. It includes no partition's size.
@@ -41,7 +41,8 @@ impl Cluster {
                 && live.contains(&broker.id)
                 && !low.contains(&broker.node())
         };
-        let takers = machine.eligible_brokers().filter(takes).map(|broker| broker.id).collect();
+        let takers =
+            machine.eligible_brokers().filter(takes).map(|broker| broker.id).collect_tree();
         Facts { live, takers, disks: self.disks(), now: self.node.now(), ..Facts::default() }
     }
 
@@ -55,7 +56,7 @@ impl Cluster {
             facts: self.local_facts(&machine),
             waiting: BTreeSet::new(),
             machine,
-            respondents: responses.keys().copied().collect(),
+            respondents: responses.keys().copied().collect_tree(),
             reports: BTreeMap::new(),
         };
         for (id, response) in responses {
@@ -72,7 +73,7 @@ impl Cluster {
 
     /// Describes this broker's replicas.
     pub(crate) async fn describe_replicas(&self) -> DescribeReplicasResponse {
-        let waiting = BTreeSet::from_iter(self.node.waiting_for_space());
+        let waiting = BTreeSet::from_items(self.node.waiting_for_space());
         let hosted = self.hosted.all().into_iter().map(|replica| HostedReplica {
             topic: replica.topic.to_string(),
             partition: replica.group.partition.0,
@@ -159,7 +160,7 @@ fn too_full(mut hosts: Vec<Host>, factor: usize) -> Vec<BrokerId> {
     hosts.sort_by_key(|host| host.fill);
     let below = |fill| hosts.partition_point(|host| host.fill < fill);
     let racks =
-        |count: usize| BTreeSet::from_iter(hosts[..count].iter().map(|host| &host.rack)).len();
+        |count: usize| BTreeSet::from_items(hosts[..count].iter().map(|host| &host.rack)).len();
     let (normal, writable) = (below(Fill::High), below(Fill::Full));
     let kept = match writable {
         0 => hosts.len(),

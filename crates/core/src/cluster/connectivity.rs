@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, CollectTree};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -57,7 +57,7 @@ fn log_brokers(cluster: &Cluster) {
 
 fn log_links(cluster: &Cluster, known: &mut BTreeSet<(BrokerId, BrokerId)>) {
     let links = cluster.node.one_way_links();
-    let current: BTreeSet<_> = links.iter().map(|link| (link.from, link.to)).collect();
+    let current: BTreeSet<_> = links.iter().map(|link| (link.from, link.to)).collect_tree();
     for (from, to) in current.difference(known) {
         warn!(%from, %to, "broker cannot connect to a peer that can connect to it");
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tidelog_metadata::Machine;
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, CollectTree};
 use tokio::time::Instant;
 
 /// The time at which each unreachable broker was first seen to be down.
@@ -26,7 +26,7 @@ impl DownBrokers {
     /// The brokers that have been down for at least `after`.
     pub fn longer_than(&self, after: Duration) -> BTreeSet<BrokerId> {
         let long = self.0.iter().filter(|(_, since)| since.elapsed() >= after);
-        long.map(|(id, _)| *id).collect()
+        long.map(|(id, _)| *id).collect_tree()
     }
 
     /// How long a broker has been down.

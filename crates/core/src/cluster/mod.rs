@@ -40,7 +40,8 @@ use tidelog_state::partition::CompactionPolicy;
 use tidelog_text::{Endpoint, ListenerId};
 use tidelog_types::opaque::Opaque;
 use tidelog_types::{
-    BrokerId, ErrorCode, FeatureLevel, NodeId, Offset, PartitionId, RaftGroupId, TopicId, plural,
+    BrokerId, CollectTree, ErrorCode, FeatureLevel, NodeId, Offset, PartitionId, RaftGroupId,
+    TopicId, plural,
 };
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
@@ -150,7 +151,7 @@ impl Cluster {
             has_caught_up: AtomicBool::new(false),
             software: core.env.software.clone(),
             stopping: core.stopping.subscribe(),
-            initial: initial.map(|one| (one.id, one.address.to_string())).collect(),
+            initial: initial.map(|one| (one.id, one.address.to_string())).collect_tree(),
         })
     }
 
@@ -219,7 +220,7 @@ impl Cluster {
 
     /// The reachable brokers, including this one.
     pub fn live_brokers(&self) -> BTreeSet<BrokerId> {
-        self.node.live().into_iter().map(|node| node.broker).collect()
+        self.node.live().into_iter().map(|node| node.broker).collect_tree()
     }
 
     /// The brokers that this broker considers dead. They should not get replicas of new partitions,
@@ -258,7 +259,7 @@ impl Cluster {
         let address = |node: NodeId| {
             self.address(node.broker, &Endpoint::Internal.into()).map(|address| (node, address))
         };
-        all.filter_map(address).collect()
+        all.filter_map(address).collect_tree()
     }
 
     /// Looks up a partition's Raft group in the local metadata.

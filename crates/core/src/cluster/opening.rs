@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use tidelog_types::RaftGroupId;
+use tidelog_types::{CollectTree, RaftGroupId};
 
 /// Yields each Raft group once, those with waiting clients first.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(crate) struct OpeningQueue {
 
 impl OpeningQueue {
     pub(crate) fn new(order: VecDeque<RaftGroupId>) -> Self {
-        Self { queued: order.iter().copied().collect(), order, expedited: VecDeque::new() }
+        Self { queued: order.iter().copied().collect_tree(), order, expedited: VecDeque::new() }
     }
 
     pub(crate) fn expedite(&mut self, group: RaftGroupId) {

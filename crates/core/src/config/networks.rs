@@ -1,6 +1,7 @@
 //! The `network` section: further gRPC and Kafka listeners, whose clients get other addresses.
 
 use tidelog_text::{Endpoint, ListenerId};
+use tidelog_types::Tree;
 
 use super::{Config, HostPort, ListenerConfig, ListenerTls, Proxies};
 use crate::limits::NETWORKS_MAX;
@@ -81,7 +82,7 @@ impl Config {
     /// Describes the first invalid network. `check` compares its addresses with the other listeners'.
     pub(super) fn networks_problem(&self) -> Option<String> {
         let names = self.networks.iter().map(|listener| &listener.id.network);
-        let count = std::collections::BTreeSet::from_iter(names).len();
+        let count = std::collections::BTreeSet::from_items(names).len();
         let too_many =
             || format!("there are {count} networks, but at most {NETWORKS_MAX} are allowed");
         (count > NETWORKS_MAX)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tidelog_metadata::{BalancerMode, Machine};
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
-use tidelog_types::NodeId;
+use tidelog_types::{CollectTree, NodeId};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -72,8 +72,8 @@ async fn step(core: &Core, cluster: &Cluster, is_changing: bool) -> bool {
     }
     // This leader's metadata is current, because it has applied an entry from its own term.
     let status = cluster.metadata.raft_status();
-    let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect();
-    let learners: BTreeSet<NodeId> = status.learners.iter().copied().collect();
+    let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect_tree();
+    let learners: BTreeSet<NodeId> = status.learners.iter().copied().collect_tree();
     let target = target_with_replacements(candidates(core, cluster, &machine), &voters);
     if target == (Target { voters, learners }) {
         if is_changing {
@@ -171,9 +171,9 @@ fn target(brokers: &[Candidate], voters: &BTreeSet<NodeId>) -> Target {
     if chosen.len() == voters.len() && chosen.iter().all(is_steady) {
         swap_by_rack(&mut chosen, &fresh);
     }
-    let voters: BTreeSet<NodeId> = chosen.iter().map(|one| one.node).collect();
+    let voters: BTreeSet<NodeId> = chosen.iter().map(|one| one.node).collect_tree();
     let follows = |one: &&Candidate| one.is_registered && !voters.contains(&one.node);
-    let learners = brokers.iter().filter(follows).map(|one| one.node).collect();
+    let learners = brokers.iter().filter(follows).map(|one| one.node).collect_tree();
     Target { voters, learners }
 }
 

@@ -15,24 +15,22 @@ use tidelog_proto::v1::{
 use tidelog_state::group::{Command, Committer, Consumer, OffsetChange, Outcome};
 use tidelog_state::transaction::Participant;
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{ErrorCode, GroupName, Offset, failpoint};
+use tidelog_types::{CollectTree, ErrorCode, GroupName, Offset, failpoint};
 use tracing::info;
 
 use super::coordinator::new_partitions;
 use super::heartbeat::committed_to_proto;
 use super::offset_checks::Found;
-use super::route::Call;
-use super::route::to_coordinator;
+use super::route::{Call, to_coordinator};
 use super::{command_error, member_id};
 use crate::auth::Operation;
 use crate::cluster::rejected;
 use crate::coordinator::LocalCoordinator;
 use crate::fetch::offsets::find_offset;
 use crate::request::{at_most, invalid};
-use crate::transactions::authorized_id;
 use crate::transactions::coordinator::{Enlistment, enlist};
 use crate::transactions::route::prepare;
-use crate::transactions::{producer, transactional_id};
+use crate::transactions::{authorized_id, producer, transactional_id};
 use crate::{Session, limits};
 
 /// The maximum number of concurrent high watermark lookups.
@@ -239,8 +237,8 @@ async fn start_other_new_partitions(
     checked: &[Checked],
 ) -> Result<(), tidelog_raft::CommandError> {
     let targets: BTreeSet<_> =
-        checked.iter().flatten().map(|it| (it.topic, it.partition)).collect();
-    let topics: BTreeSet<_> = targets.iter().map(|(topic, _)| *topic).collect();
+        checked.iter().flatten().map(|it| (it.topic, it.partition)).collect_tree();
+    let topics: BTreeSet<_> = targets.iter().map(|(topic, _)| *topic).collect_tree();
     let mut candidates = match led.coordinator.group(name.as_str()) {
         Some(group) => new_partitions::added_to_committed_topics(&led.cluster.machine(), &group),
         None => Vec::new(),

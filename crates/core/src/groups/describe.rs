@@ -16,7 +16,8 @@ use tidelog_state::group::{
 };
 use tidelog_text::Endpoint;
 use tidelog_types::{
-    BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName,
+    BrokerId, CollectTree, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId,
+    TopicName,
 };
 use tokio::time::Instant;
 use tracing::info;
@@ -205,7 +206,7 @@ fn classic_member(classic: &ClassicGroup, id: &MemberId, member: &ClassicMember)
         granted_epoch: generation,
         revoking: false,
     };
-    let partitions: BTreeSet<_> = partitions.take(PARTITIONS_MAX).collect();
+    let partitions: BTreeSet<_> = partitions.take(PARTITIONS_MAX).collect_tree();
     GroupMember {
         member_id: id.to_string(),
         instance_id: settings.instance.as_ref().map(ToString::to_string).unwrap_or_default(),

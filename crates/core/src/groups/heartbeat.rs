@@ -13,7 +13,8 @@ use tidelog_raft::{CommandError, Leadership, Role};
 use tidelog_state::PARTITIONS_MAX;
 use tidelog_state::group::{Command, Committed, Group, Join, Member, Subscription, Topics};
 use tidelog_types::{
-    ErrorCode, GROUP_ID_BYTES_MAX, GroupName, InstanceId, MemberId, PartitionId, TopicId, TopicName,
+    CollectTree, ErrorCode, GROUP_ID_BYTES_MAX, GroupName, InstanceId, MemberId, PartitionId,
+    TopicId, TopicName,
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::info;
@@ -373,7 +374,7 @@ async fn acknowledge<'a>(
     let Some(known) = led.coordinator.group(group.as_str()) else { return Ok(()) };
     // Ignore an unknown member here. The caller returns that error when it builds the response.
     let Some(found) = known.member(member.as_str()) else { return Ok(()) };
-    let held: BTreeSet<(&str, u32)> = held.collect();
+    let held: BTreeSet<(&str, u32)> = held.collect_tree();
     let holds = |(topic, partition): &(TopicId, PartitionId)| {
         let name = known.topic_name(*topic);
         name.is_some_and(|name| held.contains(&(name.as_str(), partition.0)))
@@ -382,7 +383,7 @@ async fn acknowledge<'a>(
     if !has_released || revision != found.revision {
         return Ok(());
     }
-    let holdings = found.holdings.keys().filter(|at| holds(at)).copied().collect();
+    let holdings = found.holdings.keys().filter(|at| holds(at)).copied().collect_tree();
     let command = Command::Acknowledge { group: group.clone(), member: member.clone(), holdings };
     propose(led, group, &command).await
 }

@@ -12,6 +12,7 @@ use fjall::compaction::Leveled;
 use fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use tidelog_log::disk::{Disk, OsDisk};
+use tidelog_types::Tree;
 
 use crate::{Map, OpenMap, Pair, Put, SledMaps, limits};
 
@@ -138,7 +139,7 @@ impl Map for FjallMap {
     fn apply(&self, changes: Vec<Put>) -> io::Result<()> {
         self.wait_for_room()?;
         // A batch has one sequence number, so only the last change of each key may be in it.
-        let changes = std::collections::BTreeMap::from_iter(changes);
+        let changes = std::collections::BTreeMap::from_items(changes);
         let mut batch = self.database.batch();
         for (key, value) in changes {
             match value {

@@ -7,7 +7,7 @@ use tidelog_proto::v1::{
     AwaitedBroker, ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink,
     TopicPartition,
 };
-use tidelog_types::{NodeId, PartitionId, RaftGroupId, plural};
+use tidelog_types::{CollectTree, NodeId, PartitionId, RaftGroupId, plural};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -93,7 +93,7 @@ impl Session {
         let machine = cluster.machine();
         let partitions = machine.live_partitions().map(|(group, _)| group);
         let all = Problems {
-            offline: partitions.chain([RaftGroupId::METADATA]).collect(),
+            offline: partitions.chain([RaftGroupId::METADATA]).collect_tree(),
             ..Problems::default()
         };
         // Another broker forwards this call only to learn about rebuilds, and cannot wait long.

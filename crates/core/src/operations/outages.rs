@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tidelog_metadata::plan::{Facts, RebuildForecast, forecast};
 use tidelog_proto::v1::{ClusterHealthRequest, ClusterHealthResponse, DeadBroker, RebuiltOn};
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, CollectTree};
 use tracing::debug;
 
 use crate::Session;
@@ -29,7 +29,7 @@ impl Session {
         cluster: &Cluster,
         mut health: ClusterHealthResponse,
     ) -> ClusterHealthResponse {
-        let dead: BTreeSet<_> = health.dead_broker_ids.iter().copied().map(BrokerId).collect();
+        let dead: BTreeSet<_> = health.dead_broker_ids.iter().copied().map(BrokerId).collect_tree();
         if dead.is_empty() {
             return health;
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_metadata::{Broker, Machine};
 use tidelog_text::ListenerId;
-use tidelog_types::{RaftGroupId, TopicId};
+use tidelog_types::{RaftGroupId, TopicId, Tree};
 
 use crate::cluster::Cluster;
 use crate::controller::balancer::mode_warning;
@@ -82,7 +82,7 @@ fn rack_settings(machine: &Machine) -> Option<String> {
 
 fn missing_networks(machine: &Machine) -> Vec<String> {
     let listeners = registered(machine).flat_map(|broker| &broker.addresses);
-    let names = BTreeSet::from_iter(listeners.map(|address| &*address.listener));
+    let names = BTreeSet::from_items(listeners.map(|address| &*address.listener));
     let missing = names.into_iter().filter_map(|listener| {
         let section = ListenerId::parse(listener).filter(|id| id.network.is_some())?.section();
         let without = registered(machine).filter(|broker| broker.address(listener).is_none());

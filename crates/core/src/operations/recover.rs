@@ -17,7 +17,7 @@ use tidelog_proto::v1::{
     Error, RecoveredGroup, TopicPartition, UnsafeRecoverRequest, UnsafeRecoverResponse,
 };
 use tidelog_raft::{LogStatus, RecoverError};
-use tidelog_types::{BrokerId, LogPosition, NodeId, RaftGroupId, Term};
+use tidelog_types::{BrokerId, CollectTree, LogPosition, NodeId, RaftGroupId, Term};
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
@@ -151,7 +151,7 @@ fn lost(cluster: &Cluster, request: &UnsafeRecoverRequest) -> Result<BTreeSet<No
     let (machine, live) = (cluster.machine(), cluster.node.live());
     if request.lost_broker_ids.is_empty() {
         let silent = machine.brokers().map(|broker| broker.node());
-        let silent: BTreeSet<_> = silent.filter(|node| !live.contains(node)).collect();
+        let silent: BTreeSet<_> = silent.filter(|node| !live.contains(node)).collect_tree();
         return match (silent.is_empty(), request.validate_only) {
             (true, _) => Err(invalid("all brokers are reachable, so there is nothing to recover")),
             (false, true) => Ok(silent),

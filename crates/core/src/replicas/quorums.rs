@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_proto::v1::{CanStopRequest, Error, StopRisk};
 use tidelog_raft::{RaftStatus, Role};
-use tidelog_types::{BrokerId, LogIndex, NodeId, RaftGroupId};
+use tidelog_types::{BrokerId, CollectTree, LogIndex, NodeId, RaftGroupId};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -78,7 +78,7 @@ pub(crate) fn stopping(cluster: &Cluster, request: &CanStopRequest) -> BTreeSet<
     }
     let machine = cluster.machine();
     let in_rack = machine.brokers().filter(|broker| broker.rack.as_ref() == Some(&request.rack));
-    in_rack.map(|broker| broker.id).collect()
+    in_rack.map(|broker| broker.id).collect_tree()
 }
 
 /// The Raft groups that have a replica on one of `brokers`, according to the metadata.
@@ -111,8 +111,8 @@ async fn check_remote(
         Some((RaftGroupId::new(topic, tidelog_types::PartitionId(risk.partition)), risk.reason))
     };
     Some(StopCheck {
-        led: reply.led.iter().filter_map(group).collect(),
-        risks: reply.risks.into_iter().filter_map(risk).collect(),
+        led: reply.led.iter().filter_map(group).collect_tree(),
+        risks: reply.risks.into_iter().filter_map(risk).collect_tree(),
     })
 }
 
@@ -136,8 +136,10 @@ pub(crate) async fn check_local(cluster: &Cluster, brokers: &BTreeSet<BrokerId>)
         (votes && leads).then(|| (group, status.committed.map_or(LogIndex::ZERO, |at| at.index)))
     });
     let mut open: Vec<_> = led.collect();
-    let mut found =
-        StopCheck { led: open.iter().map(|(group, _)| *group).collect(), risks: BTreeMap::new() };
+    let mut found = StopCheck {
+        led: open.iter().map(|(group, _)| *group).collect_tree(),
+        risks: BTreeMap::new(),
+    };
     let asked = Instant::now();
     loop {
         found.risks.clear();

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use tidelog_metadata::{Command, Machine, MembersReport};
 use tidelog_raft::{MemberError, MemberStep, Role, Target};
-use tidelog_types::{Term, TopicId};
+use tidelog_types::{CollectTree, Term, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -135,7 +135,7 @@ async fn step(machine: &Machine, PendingMove { replica, term }: PendingMove) -> 
     let group = replica.group;
     let Some(partition) = machine.partition(group) else { return Step::Waiting };
     let revision = partition.revision;
-    let voters = machine.target_nodes(partition).into_iter().collect();
+    let voters = machine.target_nodes(partition).into_iter().collect_tree();
     let target = Target { voters, ..Target::default() };
     let stepped = timeout(STEP_TIMEOUT, replica.step_towards(term, &target)).await;
     let name = format!("{}/{}", replica.topic, group.partition);

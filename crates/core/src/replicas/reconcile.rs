@@ -24,7 +24,8 @@ use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::Tables;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{
-    LogIndex, NodeId, Offset, PartitionId, RaftGroupId, TopicId, TopicName, canary, with_sources,
+    LogIndex, NodeId, Offset, PartitionId, RaftGroupId, TopicId, TopicName, Tree, canary,
+    with_sources,
 };
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
@@ -149,7 +150,7 @@ async fn open_all(cluster: &Arc<Cluster>, wanted: Vec<Wanted>, limits: &LimitsCo
     // A few replicas, as after a repair, must not take the broker out of service.
     expect((stored > CONCURRENT_OPENS_MAX).then(|| hosted.count() + wanted.len()));
     *hosted.to_open.locked() = followers_first(&wanted);
-    let mut wanted = BTreeMap::from_iter(wanted.into_iter().map(|wanted| (wanted.group, wanted)));
+    let mut wanted = BTreeMap::from_items(wanted.into_iter().map(|wanted| (wanted.group, wanted)));
     let opened = stream::iter(iter::from_fn(|| wanted.remove(&hosted.to_open.locked().next()?)))
         .map(|wanted| open(cluster, wanted, limits))
         .buffer_unordered(CONCURRENT_OPENS_MAX)

@@ -9,10 +9,10 @@ use tidelog_auth::token::{self, ApiToken, TokenHash};
 use tidelog_auth::{Credentials, jwt};
 use tidelog_raft::BoxedIo;
 use tidelog_tls::Certificate;
-use tidelog_types::ErrorCode;
 use tidelog_types::acl::validate_principal;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::user::{ADMIN_USER, validate_user_name};
+use tidelog_types::{ErrorCode, Tree};
 use tracing::{debug, warn};
 
 use super::audit::{Event, EventKind};
@@ -22,8 +22,7 @@ use super::quotas::ConnectionSlot;
 use crate::auth::{Operation, Resource};
 use crate::clients::{Clients, Connection};
 use crate::config::{AuthorizationMode, CertificatePrincipal};
-use crate::{ClientMemory, Limit};
-use crate::{Core, Endpoint, Error, PeerCertificate, Session};
+use crate::{ClientMemory, Core, Endpoint, Error, Limit, PeerCertificate, Session};
 
 /// How a client is connected.
 #[derive(Clone, Debug, Default)]
@@ -287,7 +286,7 @@ impl Authenticator {
         if current.is_anonymous() || renewal.principal != current.principal {
             return Err(Failure::rejected("the new secret belongs to another user"));
         }
-        if BTreeSet::from_iter(&*renewal.groups) != BTreeSet::from_iter(&*current.groups) {
+        if BTreeSet::from_items(&*renewal.groups) != BTreeSet::from_items(&*current.groups) {
             return Err(Failure::rejected("the user's groups have changed: connect again"));
         }
         Ok(renewal)

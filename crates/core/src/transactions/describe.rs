@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::TryFutureExt;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{TryFutureExt, join_all, try_join_all};
 use tidelog_proto::v1::{
     DescribeTransactionRequest, DescribeTransactionResponse, ListTransactionsRequest,
     ListTransactionsResponse, TopicPartition, TransactionListing, TransactionState,
 };
 use tidelog_state::transaction::{Participant, Phase, Table, Transaction};
-use tidelog_types::{ErrorCode, TransactionalId};
+use tidelog_types::{CollectTree, ErrorCode, TransactionalId};
 use tokio::time::timeout;
 
 use super::coordinator::LocalTransaction;
@@ -135,7 +134,7 @@ async fn list_everywhere(
     };
     let coordinators: Vec<_> = coordinator_ids(&cluster.machine()).collect();
     let leaders = coordinators.iter().filter_map(|id| Some(cluster.leader_of(*id)?.0.broker));
-    let pages = leaders.collect::<BTreeSet<_>>().into_iter().map(|leader| async move {
+    let pages = leaders.collect_tree::<BTreeSet<_>>().into_iter().map(|leader| async move {
         if leader == cluster.me.broker {
             return Ok(list_local(core, cluster, request).await);
         }

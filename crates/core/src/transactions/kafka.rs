@@ -11,15 +11,14 @@ use tidelog_proto::v1::{DescribeTransactionResponse, TransactionListing};
 use tidelog_state::partition::OpenTransaction;
 use tidelog_state::transaction::{Participant, Protocol, Table};
 use tidelog_types::transaction::{ProducerIdentity, TransactionResult};
-use tidelog_types::{ErrorCode, ProducerId};
+use tidelog_types::{CollectTree, ErrorCode, ProducerId};
 
 use super::authorized_id;
 use super::coordinator::{Enlistment, LocalTransaction};
 use super::describe::{describe_local, hide_unauthorized, listing};
 use crate::auth::{Operation, Resource};
 use crate::coordinator::{check_pattern, compile_pattern, coordinator_ids, live_leader};
-use crate::partition::fresh_view;
-use crate::partition::led_partition;
+use crate::partition::{fresh_view, led_partition};
 use crate::request::group_name;
 use crate::{Error, PartitionRef, Session};
 
@@ -86,7 +85,7 @@ impl Session {
                 found.iter().enumerate().filter_map(|(at, it)| Some((at, *it.as_ref().err()?)));
             let failed: Vec<_> = failed.collect();
             if failed.is_empty() && !found.is_empty() {
-                local.add(transaction.producer, found.into_iter().flatten().collect()).await?;
+                local.add(transaction.producer, found.into_iter().flatten().collect_tree()).await?;
             }
             Ok(failed)
         })

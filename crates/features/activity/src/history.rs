@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tidelog_proto::v1::ReportActivityResponse as Report;
-use tidelog_types::Timestamp;
+use tidelog_types::{Timestamp, Tree};
 use tokio::time::Instant;
 
 use crate::SAMPLE_INTERVAL;
@@ -192,7 +192,7 @@ impl History {
             .replicas
             .iter()
             .map(|it| ((&it.topic, it.partition), (it.produced_bytes, it.fetched_bytes)));
-        let before = BTreeMap::from_iter(counters);
+        let before = BTreeMap::from_items(counters);
         for replica in &now.replicas {
             let (produced, fetched) =
                 before.get(&(&replica.topic, replica.partition)).copied().unwrap_or_default();
@@ -206,7 +206,7 @@ impl History {
     }
 
     fn add_queue_rates(&mut self, before: &Report, now: &Report, seconds: f64) {
-        let before = BTreeMap::from_iter(
+        let before = BTreeMap::from_items(
             before.queues.iter().map(|queue| ((queue.queue_id, queue.partition), *queue)),
         );
         for queue in &now.queues {

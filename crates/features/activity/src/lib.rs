@@ -28,8 +28,8 @@ use tidelog_core::features::Internals;
 use tidelog_core::{Core, Error, Session};
 use tidelog_proto::v1::ReportActivityRequest;
 use tidelog_queues::QueueHandle;
-use tidelog_types::Timestamp;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{CollectTree, Timestamp};
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::history::History;
@@ -78,7 +78,7 @@ pub(crate) async fn record(core: Arc<Core>, cluster: Arc<Cluster>) {
         core.runtime::<Activity>().0.locked().add(
             now,
             instant,
-            reports.map(|(broker, report)| (broker.0, report)).collect(),
+            reports.map(|(broker, report)| (broker.0, report)).collect_tree(),
         );
     }
 }

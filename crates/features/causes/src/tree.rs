@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_proto::v1::{self, TracedEvent};
 use tidelog_types::event::RecordPosition;
+use tidelog_types::{CollectTree, Tree};
 
 use crate::node::Node;
 
@@ -30,7 +31,12 @@ impl Graph {
 
     /// The ids and correlation ids of all events so far.
     pub(crate) fn flow_ids(&self) -> BTreeSet<String> {
-        self.nodes.values().flat_map(|it| [&it.id, &it.correlation_id]).flatten().cloned().collect()
+        self.nodes
+            .values()
+            .flat_map(|it| [&it.id, &it.correlation_id])
+            .flatten()
+            .cloned()
+            .collect_tree()
     }
 
     /// The ids of those events in the tree of `requested` that have no correlation id.
@@ -46,7 +52,7 @@ impl Graph {
 
     /// The earliest known cause of the event at `position`, or that event itself.
     pub(crate) fn root_of(&self, position: &RecordPosition) -> &Node {
-        let (mut node, mut seen) = (&self.nodes[position], BTreeSet::from([position]));
+        let (mut node, mut seen) = (&self.nodes[position], BTreeSet::from_items([position]));
         while let Some(cause) = self.cause_of(node).filter(|it| seen.insert(&it.position)) {
             node = cause;
         }

@@ -14,7 +14,7 @@ use tidelog_proto::v1::key_append_response::Result as Outcome;
 use tidelog_proto::v1::{KeyAppendRequest, KeysAppended, Record};
 use tidelog_types::batch::Codec;
 use tidelog_types::key::Token;
-use tidelog_types::{Offset, RaftGroupId, canary, queue};
+use tidelog_types::{Offset, RaftGroupId, Tree, canary, queue};
 
 use crate::decision::{
     Accepted, KeyState, Pending, RECORD_COUNT, batch_bytes, end_condition, keys,
@@ -98,7 +98,7 @@ async fn look_up(turn: &mut Turn<'_>, requests: &[&KeyAppendRequest]) -> Result<
     if !config.is_versioned {
         return Ok(Known { keys: None, ids: turn.find_ids(ids, since).await? });
     }
-    let wanted = BTreeSet::from_iter(requests.iter().flat_map(|request| keys(request)).cloned());
+    let wanted = BTreeSet::from_items(requests.iter().flat_map(|request| keys(request)).cloned());
     let start = turn.progress.log_start;
     let states =
         move |rows: &Rows<'_>| wanted.into_iter().map(|key| state(rows, key, start)).collect();

@@ -6,8 +6,8 @@ use tidelog_core::request::at_most;
 use tidelog_core::{Error, invalid};
 use tidelog_metadata::{Ledger, MirrorSettings, Section};
 use tidelog_proto::v1::MirrorOmission;
-use tidelog_types::ErrorCode;
 use tidelog_types::inventory::{Kind, Path};
+use tidelog_types::{ErrorCode, Tree};
 
 use crate::ledger;
 
@@ -156,7 +156,7 @@ pub(crate) fn require_consent(omissions: &[Omission], topics: &[String]) -> Resu
             omission.severity == Severity::Consent && omission.concerns(topics)
         }));
     let Some(first) = open.first() else { return Ok(()) };
-    let items = std::collections::BTreeSet::from_iter(
+    let items = std::collections::BTreeSet::from_items(
         open.iter()
             .map(|omission| format!(" --accept {}", tidelog_types::shell_word(&omission.item))),
     );

@@ -12,7 +12,7 @@ use tidelog_queues::calls::native::name_of;
 use tidelog_queues::{Overflow, Queue, QueueSettings, group_name, topic_name};
 use tidelog_state::queue::DeathReason;
 use tidelog_text::format_millis;
-use tidelog_types::TopicId;
+use tidelog_types::{TopicId, Tree};
 
 use crate::Finding;
 use crate::counts::{Count, Messages};
@@ -27,7 +27,7 @@ pub(crate) fn compare(
     let tables = states.before.queues();
     let unchanged = topics.iter().flat_map(|topic| tables.on_topic(*topic));
     let mut queues =
-        BTreeMap::from_iter(unchanged.map(|queue| (queue.name.clone(), Queue::clone(queue))));
+        BTreeMap::from_items(unchanged.map(|queue| (queue.name.clone(), Queue::clone(queue))));
     for change in changes {
         queues.extend(
             resulting(session, states.before, change)?.map(|queue| (queue.name.clone(), queue)),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tidelog_metadata::{Machine, QueueTables};
-use tidelog_types::TopicId;
+use tidelog_types::{CollectTree, TopicId};
 
 use crate::rights::named_queue;
 use crate::{DeadLetterTarget, Destination, QualifiedName, Queue};
@@ -19,7 +19,7 @@ pub fn dead_letter_topics(machine: &Machine, from: &Queue) -> BTreeSet<TopicId> 
         }
         _ => Vec::new(),
     };
-    queues.into_iter().filter(|queue| queue.owner.is_none()).map(|queue| queue.topic).collect()
+    queues.into_iter().filter(|queue| queue.owner.is_none()).map(|queue| queue.topic).collect_tree()
 }
 
 /// The queues that the exchange `first` leads to.

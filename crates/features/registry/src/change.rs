@@ -10,8 +10,8 @@ use tidelog_core::features::Internals;
 use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, limits};
 use tidelog_metadata::{Command, SchemaChange, SchemaTables, Setting};
-use tidelog_types::ErrorCode;
 use tidelog_types::schema::RegistryMode;
+use tidelog_types::{ErrorCode, Tree};
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
@@ -99,7 +99,7 @@ impl Registry<'_> {
                     let version = tables.subject(subject).and_then(|it| it.versions.get(number));
                     version.is_some_and(|it| it.is_deleted == is_permanent)
                 };
-                let left = BTreeSet::from_iter(versions.iter().copied().filter(is_left));
+                let left = BTreeSet::from_items(versions.iter().copied().filter(is_left));
                 let (subject, revision) = (subject.to_owned(), tables.revision(subject));
                 Box::pin(ready(Ok(match left.is_empty() {
                     true => Outcome::Done(()),

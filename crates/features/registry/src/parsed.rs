@@ -9,6 +9,7 @@ use tidelog_core::request::task_failed;
 use tidelog_core::{Core, limits};
 use tidelog_metadata::{SchemaTables, StoredReference, StoredSchema};
 use tidelog_schema::{Dependency, Schema};
+use tidelog_types::Tree;
 use tidelog_types::schema::{SchemaFormat, SchemaId};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::Semaphore;
@@ -109,7 +110,7 @@ pub(crate) fn guid(schema: &Schema, references: &[StoredReference]) -> u128 {
     add(schema.format().name());
     add(schema.normalized());
     for it in
-        BTreeSet::from_iter(references.iter().map(|it| (&it.name, &it.subject, it.version, it.id)))
+        BTreeSet::from_items(references.iter().map(|it| (&it.name, &it.subject, it.version, it.id)))
     {
         [it.0, it.1, &it.2.to_string(), &it.3.to_string()].into_iter().for_each(|text| add(text));
     }

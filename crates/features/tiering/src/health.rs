@@ -14,10 +14,10 @@ use tidelog_types::Offset;
 use tidelog_types::sync::MutexExt;
 use tokio::time::Instant;
 
+use crate::TieringRuntime;
 use crate::problems::{line, missing_records};
 use crate::store::is_tiered;
 use crate::worker::integrity::damage_in;
-use crate::TieringRuntime;
 
 /// How long the free space is watched before its trend is reported.
 const TREND_TIME_MIN: Duration = Duration::from_secs(10);

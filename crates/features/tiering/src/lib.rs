@@ -9,11 +9,11 @@
 //! | `schedule` | every broker | runs a task when an operator asks |
 //! | `custody` | every broker | proves that the store is this cluster's alone |
 //! | `worker` | every tiered replica | its task, and the state that others can see |
-//! | `eviction` | every tiered replica | deletes the local segments that the store has |
-//! | `integrity` | every tiered replica | verifies objects, and tells the leader about damage |
-//! | `copies`, `peers` | every tiered replica | supply the records for a repair, and serve the other replicas |
-//! | `leader` | a partition's leader | every change to its archive |
-//! | `upload_order` | a partition's leader | uploads dead letters before the progress of their queue |
+//! | `worker::eviction` | every tiered replica | deletes the local segments that the store has |
+//! | `worker::integrity` | every tiered replica | verifies objects, and tells the leader about damage |
+//! | `worker::copies`, `peers` | every tiered replica | supply the records for a repair, and serve the other replicas |
+//! | `worker::leader` | a partition's leader | every change to its archive |
+//! | `worker::upload_order` | a partition's leader | uploads dead letters before the progress of their queue |
 //! | `snapshots` | the controller and the coordinators | upload the metadata and the offsets |
 //! | `points` | the controller | uploads how far each partition was uploaded |
 //! | `verification` | the controller | checks that the backup can be restored |

@@ -9,7 +9,7 @@ use tidelog_raft::Partition;
 use tidelog_remote::{Folder, ObjectKind};
 use tidelog_state::archive::{ObjectId, Origin, Row};
 use tidelog_state::partition::WriteState;
-use tidelog_types::{Offset, Term};
+use tidelog_types::{CollectTree, Offset, Term};
 
 use crate::store::{Context, concurrently};
 use crate::{StoreError, call_failed};
@@ -110,7 +110,7 @@ pub(crate) async fn referenced(
         concurrently(pages.map(|page| cx.bucket.data_rows(partition.group().partition, *page)))
             .await?;
     let rows = manifest.rows.iter().chain(paged.iter().flatten());
-    Ok(rows.map(|row| row.id).chain(archive.manifest.map(|(id, _)| id)).collect())
+    Ok(rows.map(|row| row.id).chain(archive.manifest.map(|(id, _)| id)).collect_tree())
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use futures_util::future::{join, join_all};
 use tidelog_core::Core;
 use tidelog_core::features::Internals;
 use tidelog_proto::v1::ReportRemoteRequest;
-use tidelog_types::BrokerId;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{BrokerId, CollectTree};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
@@ -127,5 +127,5 @@ pub(crate) async fn run_everywhere(
         .silent
         .into_iter()
         .map(|(broker, err)| (broker, vec![format!("no response: {err}")]));
-    responses.chain(silent).chain([(cx.cluster.me.broker, own)]).collect()
+    responses.chain(silent).chain([(cx.cluster.me.broker, own)]).collect_tree()
 }

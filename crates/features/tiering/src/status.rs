@@ -16,7 +16,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_raft::Partition;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{BrokerId, LogIndex, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{BrokerId, LogIndex, PartitionId, RaftGroupId, TopicId, Tree};
 
 use crate::store::is_tiered;
 use crate::{TieringRuntime, health};
@@ -111,7 +111,7 @@ pub(crate) fn survey<'a>(
 /// This broker's part of a survey.
 pub(crate) fn local(core: &Core, cluster: &Cluster, topics: &[TopicId]) -> ReportRemoteResponse {
     let machine = cluster.machine();
-    let positions = BTreeMap::from_iter(topics.iter().zip(0..));
+    let positions = BTreeMap::from_items(topics.iter().zip(0..));
     let replicas = cluster.hosted.all().into_iter().filter_map(|replica| {
         let topic = *positions.get(&replica.group.topic)?;
         let partition = replica.partition()?;

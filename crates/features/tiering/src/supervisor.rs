@@ -10,8 +10,8 @@ use tidelog_core::cluster::Cluster;
 use tidelog_core::cluster::hosted::Replica;
 use tidelog_core::features::Internals;
 use tidelog_core::tasks::Tasks;
-use tidelog_types::RaftGroupId;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{RaftGroupId, Tree};
 
 use crate::store::{Context, is_tiered};
 use crate::worker::Worker;
@@ -47,7 +47,7 @@ async fn keep_workers(cx: &Context) {
         let machine = cx.cluster.machine();
         let tiered =
             cx.cluster.hosted.all().into_iter().filter(|replica| is_tiered(&machine, replica));
-        let wanted = BTreeMap::from_iter(tiered.map(|replica| (replica.group, replica)));
+        let wanted = BTreeMap::from_items(tiered.map(|replica| (replica.group, replica)));
         tasks.abort_unless(|group, replica| {
             wanted.get(group).is_some_and(|wanted| Arc::ptr_eq(wanted, replica))
         });

@@ -9,6 +9,7 @@ use tidelog_queues::{
     Binding, DeadLetterTarget, Destination, Exchange, ExchangeKind, HeaderMatch, Overflow, Queue,
     QueueSettings,
 };
+use tidelog_types::CollectTree;
 
 use crate::fault::Fault;
 
@@ -129,7 +130,7 @@ pub(crate) fn check_equivalent(
     }
     let (current, wanted) = (&existing.settings.attributes, &wanted.attributes);
     let is_foreign = !current.keys().any(|key| key.starts_with(DECLARED));
-    let keys: BTreeSet<_> = current.keys().chain(wanted.keys()).collect();
+    let keys: BTreeSet<_> = current.keys().chain(wanted.keys()).collect_tree();
     for (key, name) in keys.into_iter().filter_map(|key| Some((key, key.strip_prefix(DECLARED)?))) {
         let is_tolerated =
             is_foreign && (["durable", "x-queue-type"].contains(&name) || wanted[key] == "false");

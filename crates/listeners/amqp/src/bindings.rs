@@ -5,6 +5,7 @@
 
 use tidelog_amqp_wire::{Table, Value};
 use tidelog_queues::{Binding, Destination, ExchangeKind, QualifiedName, Queues};
+use tidelog_types::CollectTree;
 
 use crate::arguments;
 use crate::fault::Fault;
@@ -57,7 +58,7 @@ impl Described<'_> {
         let bytes = |value: &Value| value.to_plain().unwrap_or_else(|| value.encode()).to_vec();
         let arguments = self.arguments.iter();
         binding.headers =
-            arguments.map(|(name, value)| (name.into(), Some(bytes(value)))).collect();
+            arguments.map(|(name, value)| (name.into(), Some(bytes(value)))).collect_tree();
         binding
     }
 }

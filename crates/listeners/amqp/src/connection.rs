@@ -9,6 +9,7 @@ use futures_util::stream::StreamExt;
 use tidelog_amqp_wire::{Frame, Method, Payload, ReplyCode};
 use tidelog_listener::{Accepted, Acceptor, Authenticator, Core, Error, Limit, limits};
 use tidelog_queues::ConsumerEvent;
+use tidelog_types::CollectTree;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::debug;
@@ -293,7 +294,7 @@ impl<'a> Connection<'a> {
             let channel = self.channels.get_mut(&number)?.as_mut()?;
             Some((number, channel.confirm(&self.cx, results).err()?))
         };
-        by_channel.into_iter().filter_map(confirm).collect()
+        by_channel.into_iter().filter_map(confirm).collect_tree()
     }
 
     /// Closes a channel after its error, or passes on an error of the connection.

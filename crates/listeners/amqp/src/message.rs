@@ -13,7 +13,7 @@ use tidelog_proto::v1::{QueueDelivery, Record, RecordHeader};
 use tidelog_queues::{
     Death, EXCHANGE, QueueHandle, ROUTING_KEY, deaths, header, is_made_up, text_header,
 };
-use tidelog_types::{event, queue};
+use tidelog_types::{Tree, event, queue};
 
 use crate::arguments::TTL_MS_MIN;
 use crate::fault::Fault;
@@ -159,7 +159,7 @@ fn with_real_headers(mut stored: Properties, record: &Record) -> Properties {
         }
     }
     let real = record.headers.iter().filter(|real| !is_internal_header(&real.name));
-    let real = BTreeSet::from_iter(real.map(|real| (real.name.as_str(), real.value.as_deref())));
+    let real = BTreeSet::from_items(real.map(|real| (real.name.as_str(), real.value.as_deref())));
     let is_current = |(name, value): &(&str, &Value)| match value.to_plain() {
         _ if is_internal_header(name) => true,
         // A dead letter has an id of the broker's, which says nothing to the consumer.
@@ -168,7 +168,7 @@ fn with_real_headers(mut stored: Properties, record: &Record) -> Properties {
         None => real.range((*name, None)..).next().is_none_or(|(next, _)| next != name),
     };
     let kept = Vec::from_iter(stored.headers.iter().flat_map(Table::iter).filter(is_current));
-    let kept_names = BTreeSet::from_iter(kept.iter().map(|(name, _)| *name));
+    let kept_names = BTreeSet::from_items(kept.iter().map(|(name, _)| *name));
     let added = record.headers.iter().filter(|real| {
         let name = real.name.as_str();
         !is_internal_header(name) && !name.starts_with("tidelog-") && !kept_names.contains(name)

@@ -16,7 +16,9 @@ use tidelog_listener::auth::Resource;
 use tidelog_listener::{BrokerAddress, Error, PartitionLayout, TopicLayout, TopicRef, limits};
 use tidelog_proto::v1::create_topics_result::Result as Created;
 use tidelog_proto::v1::{CreateTopicsRequest, NewTopic};
-use tidelog_types::{AUDIT_TOPIC, BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, TopicId};
+use tidelog_types::{
+    AUDIT_TOPIC, BrokerId, CONSUMER_GROUPS_TOPIC, CollectTree, ErrorCode, TopicId,
+};
 use tokio::time::Instant;
 
 use crate::operations::{authorized_operations, cluster_operations};
@@ -74,7 +76,7 @@ pub(crate) async fn metadata(
     // The response lists every leader that it names, even one that is down, because clients fail
     // if a leader is missing from the broker list.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let leaders: BTreeSet<i32> = partitions.map(|partition| partition.leader_id).collect();
+    let leaders: BTreeSet<i32> = partitions.map(|partition| partition.leader_id).collect_tree();
     let brokers = cx.session.brokers()?;
     let listed = brokers.all.into_iter().filter(|broker| {
         broker.down_for < DOWN_BROKER_LISTED_FOR || leaders.contains(&node_id(broker.id))

@@ -12,7 +12,7 @@ use tidelog_kafka_wire::messages::{
 use tidelog_kafka_wire::{Uuid, code};
 use tidelog_listener::auth::Resource;
 use tidelog_listener::{Error, PartitionLayout, TopicLayout, TopicRef, limits};
-use tidelog_types::{AUDIT_TOPIC, BrokerId};
+use tidelog_types::{AUDIT_TOPIC, BrokerId, CollectTree};
 
 use crate::metadata::node_id;
 use crate::operations::authorized_operations;
@@ -29,7 +29,7 @@ pub(crate) async fn describe(
     cx: &Context,
     request: DescribeTopicPartitionsRequest,
 ) -> Result<DescribeTopicPartitionsResponse, Error> {
-    let names: BTreeSet<_> = request.topics.into_iter().map(|topic| topic.name).collect();
+    let names: BTreeSet<_> = request.topics.into_iter().map(|topic| topic.name).collect_tree();
     if request.cursor.as_ref().is_some_and(|cursor| !is_valid(cursor, &names)) {
         let mut response = DescribeTopicPartitionsResponse::default();
         response.topics.extend(names.into_iter().map(|name| failed(name, code::INVALID_REQUEST)));

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use futures_util::future::BoxFuture;
 use hyper::{Method, Uri};
 use matchit::Router;
+use tidelog_types::Tree;
 
 use crate::request::Request;
 use crate::{Failure, Outcome, schemas, settings, subjects};
@@ -86,7 +87,7 @@ pub(crate) fn find(
     let (_, handler) =
         route.ok_or_else(|| Failure::new(405, "this URL does not take this method"))?;
     let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned();
-    let mut params = BTreeMap::from_iter(query.filter(|(name, _)| !name.starts_with('{')));
+    let mut params = BTreeMap::from_items(query.filter(|(name, _)| !name.starts_with('{')));
     params.extend(found.params.iter().map(|(name, value)| (format!("{{{name}}}"), decode(value))));
     Ok((*handler, params))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use tidelog_listener::Core;
 use tidelog_queues::{DeadLetterTarget, QueueSettings};
+use tidelog_types::CollectTree;
 
 use crate::failure::Failure;
 use crate::{arn, name_in_arn, protection};
@@ -142,7 +143,7 @@ pub(crate) fn apply(
 pub(crate) fn describe(settings: &QueueSettings, core: &Core) -> Attributes {
     let own = &STORED[..if settings.ordered { STORED.len() } else { 3 }];
     let mut attributes: Attributes =
-        own.iter().map(|(name, _)| ((*name).into(), stored(settings, name).into())).collect();
+        own.iter().map(|(name, _)| ((*name).into(), stored(settings, name).into())).collect_tree();
     let mut add = |name: &str, value: String| attributes.insert(name.to_owned(), value);
     for name in protection::OPTIONAL.into_iter().filter(|name| !stored(settings, name).is_empty()) {
         add(name, stored(settings, name).to_owned());

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tidelog_auth::token::TokenHash;
 use tidelog_proto::v1::Record;
 use tidelog_queues::{Access, Action, QueueHandle, ReceiveOptions, SettleOutcome, set_header};
-use tidelog_types::queue;
+use tidelog_types::{Tree, queue};
 
 use crate::attributes::{
     DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, VISIBILITY_SECONDS_MAX, WAIT_SECONDS_MAX, stored,
@@ -356,7 +356,7 @@ fn entry_ids<'a>(ids: impl Iterator<Item = &'a String>) -> Result<Vec<String>, F
             "InvalidBatchEntryId",
             "an entry's Id has 1 to 80 letters, digits, hyphens or underscores",
         ),
-        count if BTreeSet::from_iter(&ids).len() < count => {
+        count if BTreeSet::from_items(&ids).len() < count => {
             ("BatchEntryIdsNotDistinct", "two entries have the same Id")
         }
         _ => return Ok(ids),

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use tidelog_queues::{
     Access, DeadLetterTarget, NewQueue, QualifiedName, QueueHandle, QueueSettings,
 };
+use tidelog_types::CollectTree;
 
 use crate::attributes::{self, Attributes};
 use crate::failure::Failure;
@@ -168,7 +169,7 @@ pub(crate) async fn list_tags(cx: &Context, request: OnQueue) -> Result<Value, F
     let stored = queue.queue().settings.attributes.iter();
     let tags: Attributes = stored
         .filter_map(|(key, value)| Some((key.strip_prefix(TAG_PREFIX)?.into(), value.clone())))
-        .collect();
+        .collect_tree();
     Ok(if tags.is_empty() { json!({}) } else { json!({"Tags": tags}) })
 }
 

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tidelog_proto::v1::{QueueDelivery, Receipt, Record};
 use tidelog_queues::{Queue, QueueId, header, set_header, text_header};
-use tidelog_types::queue;
+use tidelog_types::{CollectTree, queue};
 
 use crate::failure::Failure;
 use crate::protocol::Protocol;
@@ -82,7 +82,7 @@ impl Attributes {
                 let kind = stored.map_or(if is_text { "String" } else { "Binary" }, String::as_str);
                 Some((printable(&it.name, protocol), (printable(kind, protocol), value)))
             });
-        Self(attributes.collect())
+        Self(attributes.collect_tree())
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Bytes> {
@@ -119,7 +119,7 @@ impl Attributes {
             .iter()
             .filter(|(_, it)| it.0 != "String")
             .map(|(name, it)| (name, &it.0))
-            .collect();
+            .collect_tree();
         if !types.is_empty() {
             set_header(record, TYPES, json!(types).to_string());
         }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use tidelog_types::RaftGroupId;
+use tidelog_types::{CollectTree, RaftGroupId};
 use tracing::{error, warn};
 
 use super::file::Writer;
@@ -81,7 +81,7 @@ impl Journal {
         }
         let members = files.iter().flat_map(|file| file.members.values());
         let failed: BTreeSet<_> =
-            members.filter(|member| !self.sync(member)).map(|member| member.group).collect();
+            members.filter(|member| !self.sync(member)).map(|member| member.group).collect_tree();
         let mut paths: Vec<_> = files.iter().map(|file| file.path.clone()).collect();
         if !failed.is_empty() {
             self.restore(&paths, &failed)?;

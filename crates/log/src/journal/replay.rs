@@ -9,7 +9,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tidelog_types::{LogIndex, RaftGroupId};
+use tidelog_types::{CollectTree, LogIndex, RaftGroupId};
 use tracing::{error, info, warn};
 
 use super::frame::Destination;
@@ -65,7 +65,7 @@ pub(super) fn replay(
         for (group, err) in &failed {
             warn!(%group, %err, "cannot restore a log from the journal: retrying");
         }
-        let retry = replay_once(disk, data, paths, &failed.into_keys().collect())?;
+        let retry = replay_once(disk, data, paths, &failed.into_keys().collect_tree())?;
         torn.extend(retry.torn);
         failed = retry.failed;
     }

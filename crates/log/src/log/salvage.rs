@@ -14,7 +14,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use tidelog_types::{LogIndex, RaftGroupId};
+use tidelog_types::{CollectTree, LogIndex, RaftGroupId};
 
 use super::checkpoint_backups::BACKUP;
 use super::compacted::Compacted;
@@ -301,7 +301,7 @@ fn move_aside(
     let of_segments =
         names.iter().filter(|name| name.ends_with(".log") || name.ends_with(".start"));
     let indexes = of_segments.filter_map(|name| index_of(Path::new(name)));
-    let indexes: BTreeSet<LogIndex> = indexes.filter(|index| *index >= from).collect();
+    let indexes: BTreeSet<LogIndex> = indexes.filter(|index| *index >= from).collect_tree();
     // Go newest first, so that a crash cannot leave a gap between segments.
     for index in indexes.iter().rev() {
         for extension in ["start", BACKUP, "idx"] {

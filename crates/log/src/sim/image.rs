@@ -6,6 +6,8 @@ use std::io;
 use std::path::{Component, Path};
 use std::sync::Arc;
 
+use tidelog_types::{CollectTree, Tree};
+
 use super::timeline::Op;
 
 /// Identifies a file or directory, independently of its name.
@@ -23,7 +25,7 @@ pub struct Image {
 
 impl Default for Image {
     fn default() -> Self {
-        Self { dirs: BTreeMap::from([(ROOT, BTreeMap::new())]), files: BTreeMap::new() }
+        Self { dirs: BTreeMap::from_items([(ROOT, BTreeMap::new())]), files: BTreeMap::new() }
     }
 }
 
@@ -110,7 +112,7 @@ impl Image {
     /// Frees the files and directories that no directory lists any more.
     pub(super) fn sweep(&mut self) {
         let named: BTreeSet<Inode> =
-            self.dirs.values().flat_map(BTreeMap::values).copied().chain([ROOT]).collect();
+            self.dirs.values().flat_map(BTreeMap::values).copied().chain([ROOT]).collect_tree();
         self.files.retain(|inode, _| named.contains(inode));
         self.dirs.retain(|inode, _| named.contains(inode));
     }

@@ -18,7 +18,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId};
+use tidelog_types::{CollectTree, LogIndex, LogPosition, NodeId, RaftGroupId};
 
 use crate::disk::Disk;
 use crate::error::OpenError;
@@ -94,7 +94,7 @@ impl VotesLog {
         let (file, groups) = VotesFile::open(Arc::clone(&disk), path, node)?;
         let partitions =
             groups.iter().filter(|(id, record)| !id.topic.is_internal() && !record.deleted);
-        let partitions = partitions.map(|(id, _)| *id).collect();
+        let partitions = partitions.map(|(id, _)| *id).collect_tree();
         let stats = Arc::<Stats>::default();
         let journal =
             Journal::open(disk, data, Arc::clone(&flusher), Arc::clone(&stats), &partitions)?;

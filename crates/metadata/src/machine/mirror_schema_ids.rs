@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tidelog_types::Tree;
+
 use crate::Machine;
 use crate::mirrors::Mirror;
 
@@ -28,7 +30,7 @@ impl Machine {
         let own = own.to_string();
         let sources = self.schema_mirrors().map(|(_, mirror)| &mirror.settings.source_cluster);
         // Kafka's cluster ids are shorter.
-        let peers = BTreeSet::from_iter(sources.filter(|source| source.len() == own.len()));
+        let peers = BTreeSet::from_items(sources.filter(|source| source.len() == own.len()));
         let count = peers.len() as u32 + 1;
         let rank = peers.iter().filter(|peer| ***peer < own).count() as u32;
         let last = self.schemas.last_id();

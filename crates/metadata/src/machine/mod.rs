@@ -1,4 +1,8 @@
 //! The replicated state of the metadata Raft group.
+//!
+//! `dispatch` passes each command to the module of its subject. These modules hold every rule that
+//! involves more than one table, such as which records retention spares for a queue. The tables and the
+//! commands are in the modules beside this one, which know nothing of the [`Machine`].
 
 pub(crate) mod admission;
 pub(crate) mod assignment;

@@ -24,7 +24,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_state::Rejection;
-use tidelog_types::{BrokerId, ErrorCode, NodeId, RaftGroupId, plural};
+use tidelog_types::{BrokerId, CollectTree, ErrorCode, NodeId, RaftGroupId, plural};
 
 use crate::machine::unknown_topic;
 use crate::{
@@ -54,7 +54,7 @@ impl Machine {
             if known.replicas == *replicas {
                 continue;
             }
-            let mut holders: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect();
+            let mut holders: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect_tree();
             holders.extend(&known.voters);
             let target = self.nodes_of(replicas);
             let partition = self.live_partition_mut(*group).expect("it was checked above");
@@ -77,7 +77,7 @@ impl Machine {
         let before = changes.len();
         for MembersReport { group, at, voters, revision } in reports {
             let Some(known) = self.partition(*group) else { continue };
-            let target: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect();
+            let target: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect_tree();
             let Some(partition) = self.live_partition_mut(*group) else { continue };
             let is_newer = partition.voters_at.is_none_or(|known| known < *at);
             // Don't ignore a repeated report of the same voters. The partition may since have been
@@ -85,7 +85,7 @@ impl Machine {
             // their replicas.
             let is_same = partition.voters_at == Some(*at);
             let matches_target = partition.revision == *revision
-                && voters.iter().copied().collect::<BTreeSet<_>>() == target;
+                && voters.iter().copied().collect_tree::<BTreeSet<_>>() == target;
             let frees = matches_target && partition.leaving.iter().any(|leaving| !leaving.released);
             if !(is_newer || is_same && frees) {
                 continue;

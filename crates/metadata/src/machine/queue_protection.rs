@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_state::queue::{Queue, QueueId};
-use tidelog_types::{FeatureLevel, TopicId, canary};
+use tidelog_types::{CollectTree, FeatureLevel, TopicId, canary};
 
 use crate::config_overrides::Catalog;
 use crate::config_spec::QUEUE_PROTECTION;
@@ -123,7 +123,7 @@ impl Machine {
         let limits = [config.retention.map(|age| age.as_millis() as u64), config.retention_bytes];
         let inherited =
             LIMITS.into_iter().zip(limits).filter(|(key, _)| !configs.has_users_limit(queue, *key));
-        inherited.filter_map(|(key, limit)| Some((key.name().to_owned(), limit?))).collect()
+        inherited.filter_map(|(key, limit)| Some((key.name().to_owned(), limit?))).collect_tree()
     }
 
     /// The queues on a topic whose unfinished records retention keeps.

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, CollectTree};
 
 use crate::Machine;
 
@@ -15,7 +15,7 @@ impl Machine {
     /// The racks that the brokers are in.
     #[must_use]
     pub fn racks(&self) -> BTreeSet<&str> {
-        self.brokers().filter_map(|broker| broker.rack.as_deref()).collect()
+        self.brokers().filter_map(|broker| broker.rack.as_deref()).collect_tree()
     }
 
     /// The rack without which these voters have no majority, although they would survive the loss of

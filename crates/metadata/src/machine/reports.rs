@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{NodeId, TopicId};
+use tidelog_types::{CollectTree, NodeId, TopicId};
 
 use crate::{Change, Leader, LeaderReport, Machine, Outcome, PartitionState};
 
@@ -31,7 +31,7 @@ impl Machine {
         topics: &[TopicId],
         changes: &mut Vec<Change>,
     ) -> Outcome {
-        let topics: BTreeSet<_> = topics.iter().copied().collect();
+        let topics: BTreeSet<_> = topics.iter().copied().collect_tree();
         let accepted = topics
             .into_iter()
             .filter(|id| self.stop_waiting(*id, |waited| waited == node, changes));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tidelog_state::{PARTITIONS_MAX, Rejection, TOPICS_MAX};
 use tidelog_types::{
     BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, NodeId, PartitionId, RaftGroupId, Timestamp,
-    TopicId, TopicName, plural,
+    TopicId, TopicName, Tree, plural,
 };
 
 use crate::config_overrides::Catalog;
@@ -294,7 +294,7 @@ impl Machine {
     ) -> Partition {
         let voters: Vec<NodeId> = replicas.iter().map(|id| self.brokers[id].node()).collect();
         debug_assert_eq!(
-            BTreeSet::from_iter(&replicas).len(),
+            BTreeSet::from_items(&replicas).len(),
             replicas.len(),
             "replicas are distinct"
         );

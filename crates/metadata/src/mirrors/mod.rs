@@ -1,8 +1,7 @@
 //! Mirrors of other clusters, and the write modes of topics. The tables hold no address and no
 //! secret: a mirror's name refers to a file on each broker.
 //!
-//! `change` applies the commands, `encoding` has the formats, `ledger` holds what mirrors have learned,
-//! `schema_ids` keeps the ids of two clusters apart, and `seeds` lets a new copy start from a deleted topic.
+//! `change` has the commands, `encoding` has the formats, and `ledger` holds what mirrors have learned.
 
 pub(crate) mod change;
 mod encoding;

@@ -1,6 +1,8 @@
 //! Evens out how full the disks are, by swapping a large replica for a small one. A swap keeps the
 //! numbers of replicas even.
 
+use tidelog_types::Tree;
+
 use super::Mark;
 use super::layout::Layout;
 use crate::MoveReason;
@@ -59,7 +61,7 @@ impl Layout<'_> {
     fn disk_sizes(&self, active: &[usize]) -> Option<Vec<f64>> {
         let disks = active.iter().filter_map(|host| self.hosts[*host].disk);
         let size = |host| self.room(host).map_or(1, |room| room.usage.total.max(1)) as f64;
-        (std::collections::BTreeSet::from_iter(disks).len() == active.len())
+        (std::collections::BTreeSet::from_items(disks).len() == active.len())
             .then(|| (0..self.hosts.len()).map(size).collect())
     }
 

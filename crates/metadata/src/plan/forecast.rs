@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, CollectTree};
 
 use super::layout::Layout;
 use super::{Facts, Machine, Mark, Obstacle, plan_evacuation};
@@ -32,8 +32,9 @@ pub struct RebuildForecast {
 pub fn forecast(machine: &Machine, facts: &Facts) -> BTreeMap<BrokerId, RebuildForecast> {
     let (from, live) = (&facts.lost, &facts.live);
     let plan = plan_evacuation(machine, facts).moves.into_iter();
-    let planned: BTreeMap<_, _> = plan.map(|one| (one.to.group, one.to.replicas)).collect();
-    let mut all: BTreeMap<_, _> = from.iter().map(|id| (*id, RebuildForecast::default())).collect();
+    let planned: BTreeMap<_, _> = plan.map(|one| (one.to.group, one.to.replicas)).collect_tree();
+    let mut all: BTreeMap<_, _> =
+        from.iter().map(|id| (*id, RebuildForecast::default())).collect_tree();
     for (group, partition) in machine.live_partitions() {
         let after = planned.get(&group).unwrap_or(&partition.replicas);
         let has_majority = partition.has_majority(|node| live.contains(&node.broker));
@@ -49,7 +50,8 @@ pub fn forecast(machine: &Machine, facts: &Facts) -> BTreeMap<BrokerId, RebuildF
                 (true, false) => *forecast.onto.entry(*new).or_default() += 1,
             }
         }
-        for id in partition.brokers().difference(&partition.replicas.iter().copied().collect()) {
+        for id in partition.brokers().difference(&partition.replicas.iter().copied().collect_tree())
+        {
             if let Some(forecast) = all.get_mut(id) {
                 forecast.moving += u32::from(can_move);
                 forecast.replicas += u32::from(!can_move);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use smallvec::SmallVec;
-use tidelog_types::{BrokerId, RaftGroupId, TopicId};
+use tidelog_types::{BrokerId, CollectTree, RaftGroupId, TopicId};
 
 use super::{Facts, Load, Obstacle, Proposal, Shortfall};
 use crate::balancer::MoveRecord;
@@ -300,7 +300,7 @@ impl<'a> Layout<'a> {
             let load = Load { replicas: host.replicas.len() as u64, bytes: host.bytes, leaders };
             host.is_active.then_some((host.id, load))
         };
-        self.hosts.iter().zip(leaders).filter_map(load).collect()
+        self.hosts.iter().zip(leaders).filter_map(load).collect_tree()
     }
 
     /// The partitions that differ from the metadata, in the order of their first change.
@@ -334,7 +334,7 @@ impl<'a> Layout<'a> {
                 .loads_before
                 .iter()
                 .map(|(id, before)| (*id, (*before, after[id])))
-                .collect(),
+                .collect_tree(),
             shortfalls: self.shortfalls.iter().map(shortfall).collect(),
             relieving: BTreeSet::new(),
         }

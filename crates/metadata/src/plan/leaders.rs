@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use tidelog_types::CollectTree;
+
 use super::layout::Layout;
 use crate::MoveReason;
 
@@ -102,7 +104,7 @@ impl Layout<'_> {
                 }
             }
         }
-        Err(steps.into_keys().collect())
+        Err(steps.into_keys().collect_tree())
     }
 
     fn hand_over(&mut self, leaders: &mut Leaders, at: usize, to: usize) {

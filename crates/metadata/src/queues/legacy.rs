@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use tidelog_state::codec::{DecodeError, Reader, Writer};
 use tidelog_state::queue::{Delegator, Queue, QueueId};
+use tidelog_types::CollectTree;
 
 use super::{Exchange, QueueChange, QueueTables};
 
@@ -119,7 +120,7 @@ impl QueueTables {
     }
 
     fn by_queue<T>(&self, part: fn(&Queue) -> Option<T>) -> BTreeMap<QueueId, T> {
-        self.all().filter_map(|queue| Some((queue.id, part(queue)?))).collect()
+        self.all().filter_map(|queue| Some((queue.id, part(queue)?))).collect_tree()
     }
 }
 

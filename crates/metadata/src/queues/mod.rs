@@ -1,9 +1,8 @@
 //! The definitions of queues, and the exchanges that route records to them.
 //!
-//! `change` applies the commands, `amendment` merges concurrent changes of settings, `exchange` routes,
-//! `protection` decides whose records retention spares, `readers` keeps a queue's topic for its other
-//! readers, `routes` records who made each route, `limits` checks a change, `upgrade` lists the queues
-//! that predate the defaults, and `encoding` has the formats.
+//! `change` has the commands, `amendment` merges concurrent changes of settings, `exchange` and
+//! `routing` route, `routes` records who made each route, `limits` checks a change, and `encoding` has
+//! the formats. The rules that involve topics are in `machine`.
 
 mod amendment;
 pub(crate) mod change;

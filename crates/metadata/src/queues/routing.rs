@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tidelog_state::queue::{QualifiedName, QueueId};
+use tidelog_types::CollectTree;
 
 use super::exchange::{
     Binding, Destination, Exchange, Hop, RoutedHeader, built_in, is_worth_storing,
@@ -26,7 +27,7 @@ impl QueueTables {
         key: &str,
         headers: &[RoutedHeader<'_>],
     ) -> BTreeSet<QueueId> {
-        self.trace_route(exchange, key, headers).into_keys().collect()
+        self.trace_route(exchange, key, headers).into_keys().collect_tree()
     }
 
     /// Like [`QueueTables::route`], with the last hop to each queue.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tidelog_state::codec::{DecodeError, Reader, Writer};
+use tidelog_types::Tree;
 
 use super::change::is_valid_number;
 use super::{
@@ -38,7 +39,7 @@ impl SchemaTables {
                 self.uses.insert((version.id, Arc::clone(name), *number));
             }
         }
-        let used = BTreeSet::from_iter(self.uses.iter().map(|(id, ..)| *id));
+        let used = BTreeSet::from_items(self.uses.iter().map(|(id, ..)| *id));
         let mut references = self.schemas.values().flat_map(|schema| &schema.references);
         (!self.is_unused() || *self == Self::default())
             && self.revision < u64::MAX / 2

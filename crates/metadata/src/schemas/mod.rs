@@ -3,7 +3,7 @@
 //! The state machine treats a schema as opaque text. The proposer parses it and checks its
 //! compatibility, because replicas with other library versions could disagree on those. A change
 //! names the revision of the subject that was checked, and is rejected if the subject has changed
-//! since. `change` applies the commands, and `encoding` has the formats.
+//! since. `change` has the commands, and `encoding` has the formats.
 
 pub(crate) mod change;
 mod encoding;

@@ -1,8 +1,8 @@
 //! What the metadata knows about the object store: whose objects a topic uses, which deleted topics
 //! can be restored, and which restores are running.
 //!
-//! `policy` reads the topic configs, `change` and `restore` apply the commands, and `encoding` has
-//! the formats. `claims` identifies the store, and `plan` says what a restore must bring back.
+//! `policy` names the topic configs, `change` has the commands, and `encoding` has the formats.
+//! `claims` identifies the store, and `plan` says what a restore must bring back.
 
 pub(crate) mod change;
 mod claims;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::{fmt, io};
 
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, CollectTree};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 
@@ -58,7 +58,7 @@ impl Connector for TcpConnector {
     fn resolve(&self, address: String) -> Lookup {
         Box::pin(async move {
             let found = lookup_host(address.as_str()).await.into_iter().flatten();
-            let mut hosts: BTreeSet<SocketAddr> = found.collect();
+            let mut hosts: BTreeSet<SocketAddr> = found.collect_tree();
             // A dual-stack host has an address in each family, and may listen on only one of them.
             if hosts.iter().any(SocketAddr::is_ipv4) {
                 hosts.retain(SocketAddr::is_ipv4);

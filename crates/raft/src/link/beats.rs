@@ -1,7 +1,7 @@
 //! Responds to a peer's coalesced heartbeats.
 
 use tidelog_proto::v1;
-use tidelog_types::{LogIndex, NodeId, Term, canary};
+use tidelog_types::{CollectTree, LogIndex, NodeId, Term, canary};
 use tokio::time::Instant;
 
 use super::contact::{Claim, Verdict};
@@ -51,7 +51,7 @@ fn respond_to_list(host: &dyn Host, leader: NodeId, beat: &v1::Beat) -> v1::Beat
         id: beat.list,
         time,
         holds_at: (reply.awake.is_empty() && !hangs).then_some(change_count),
-        lagging: beat.lagging.iter().filter_map(voter).collect(),
+        lagging: beat.lagging.iter().filter_map(voter).collect_tree(),
     };
     host.heartbeats().record_list(leader, list);
     reply

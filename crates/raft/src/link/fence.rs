@@ -19,7 +19,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tidelog_log::disk::{self, Disk};
-use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp, canary};
+use tidelog_types::{
+    CollectTree, LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp, canary,
+};
 use tokio::sync::{Mutex, watch};
 
 use crate::environment::executor::{self, Executor};
@@ -80,7 +82,7 @@ impl Fence {
 
     /// Returns all fenced nodes.
     pub(crate) fn nodes(&self) -> BTreeSet<NodeId> {
-        self.written.borrow().lost.keys().copied().collect()
+        self.written.borrow().lost.keys().copied().collect_tree()
     }
 
     /// Refuses all Raft traffic with `nodes` from now on, and waits until that decision is on disk.

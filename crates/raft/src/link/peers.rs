@@ -9,7 +9,7 @@ use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{Campaign, StreamHello};
 use tidelog_types::sync::{MutexExt, RwLockExt};
-use tidelog_types::{DiskUsage, NodeId, RaftGroupId, Timestamp};
+use tidelog_types::{CollectTree, DiskUsage, NodeId, RaftGroupId, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -247,7 +247,7 @@ impl Peers {
         let addresses = {
             let mut known = self.known.locked();
             let unregistered = std::mem::take(&mut known.unregistered);
-            unregistered.into_iter().chain(known.addresses.clone()).collect()
+            unregistered.into_iter().chain(known.addresses.clone()).collect_tree()
         };
         self.set_addresses(addresses);
     }
@@ -261,7 +261,7 @@ impl Peers {
     pub(crate) fn live(&self) -> BTreeSet<NodeId> {
         let liveness = self.liveness.borrow();
         let live = liveness.iter().filter(|(_, status)| **status == PeerStatus::Live);
-        live.map(|(node, _)| *node).chain([self.me]).collect()
+        live.map(|(node, _)| *node).chain([self.me]).collect_tree()
     }
 
     pub(crate) fn is_live(&self, peer: NodeId) -> bool {
@@ -287,7 +287,7 @@ impl Peers {
             .iter()
             .filter(|(node, _)| live.contains(node))
             .map(|(node, peer)| (*node, peer.pace()))
-            .collect()
+            .collect_tree()
     }
 
     /// Returns the disks of the live peers that report one.
@@ -295,7 +295,7 @@ impl Peers {
         let live = self.live();
         let known = self.known.locked();
         let peers = known.peers.iter().filter(|(node, _)| live.contains(node));
-        peers.filter_map(|(node, peer)| Some((*node, peer.disk()?))).collect()
+        peers.filter_map(|(node, peer)| Some((*node, peer.disk()?))).collect_tree()
     }
 
     /// Returns the live peers whose disk is nearly full.
@@ -306,7 +306,7 @@ impl Peers {
     /// Returns the live peers with less free space than their `free_min`.
     pub(crate) fn below_free_min(&self) -> BTreeSet<NodeId> {
         let reported = self.sinks.below_free_min.read_locked();
-        reported.iter().copied().filter(|node| self.is_live(*node)).collect()
+        reported.iter().copied().filter(|node| self.is_live(*node)).collect_tree()
     }
 
     /// Returns the live peers whose disk takes no replicated records.
@@ -323,7 +323,7 @@ impl Peers {
         let live = self.live();
         let known = self.known.locked();
         let wanted = known.peers.iter().filter(|(_, peer)| is_wanted(peer));
-        wanted.map(|(node, _)| *node).filter(|node| live.contains(node)).collect()
+        wanted.map(|(node, _)| *node).filter(|node| live.contains(node)).collect_tree()
     }
 
     /// The round trip within which one of `voters`, this node, hears from a majority. Zero if unknown.
@@ -341,7 +341,7 @@ impl Peers {
     pub(crate) fn clocks(&self) -> BTreeMap<NodeId, Timestamp> {
         let known = self.known.locked();
         let members = known.peers.iter().filter(|(node, _)| known.addresses.contains_key(node));
-        members.filter_map(|(node, peer)| Some((*node, peer.clock()?))).collect()
+        members.filter_map(|(node, peer)| Some((*node, peer.clock()?))).collect_tree()
     }
 
     /// Returns a counter that increases when a peer's clock jumps or the set of brokers changes. A
@@ -355,7 +355,7 @@ impl Peers {
         let known = self.known.locked();
         let support =
             |(node, peer): (&NodeId, &Arc<Peer>)| Some((*node, peer.supports_coalescing()?));
-        known.peers.iter().filter_map(support).collect()
+        known.peers.iter().filter_map(support).collect_tree()
     }
 
     /// Stops the peers' tasks and closes every connection.

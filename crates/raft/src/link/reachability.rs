@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tidelog_proto::v1;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{BrokerId, NodeId};
+use tidelog_types::{BrokerId, CollectTree, NodeId};
 use tokio::time::Instant;
 
 /// How long two brokers' reports of unreachable nodes must stay unchanged before we conclude that
@@ -78,7 +78,7 @@ impl Reachability {
     /// such report.
     pub(crate) fn record(&self, from: NodeId, report: Option<&v1::Reachability>) {
         let Some(report) = report.filter(|_| from != self.me) else { return };
-        let unreachable = report.unreachable.iter().copied().map(NodeId::from_u64).collect();
+        let unreachable = report.unreachable.iter().copied().map(NodeId::from_u64).collect_tree();
         let mut reports = self.reports();
         match reports.get_mut(&from) {
             Some(known) if known.unreachable == unreachable => known.received = Instant::now(),

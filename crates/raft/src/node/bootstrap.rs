@@ -11,7 +11,7 @@ use std::{io, iter};
 
 use openraft::{EntryPayload, Membership};
 use tidelog_log::{Log, NewEntry};
-use tidelog_types::{LogPosition, NodeId};
+use tidelog_types::{CollectTree, LogPosition, NodeId};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -52,7 +52,7 @@ const SLOT_PAUSES_MAX: u32 = 25;
 
 /// Builds the first entry of every initial voter's log.
 pub(super) fn first_membership(voters: BTreeSet<NodeId>) -> io::Result<NewEntry> {
-    let nodes: BTreeMap<NodeId, ()> = voters.iter().map(|node| (*node, ())).collect();
+    let nodes: BTreeMap<NodeId, ()> = voters.iter().map(|node| (*node, ())).collect_tree();
     let members = Membership::new(vec![voters], nodes).map_err(io::Error::other)?;
     entry::into_new(Entry::at(LogPosition::default(), EntryPayload::Membership(members)))
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{NodeId, Timestamp};
+use tidelog_types::{CollectTree, NodeId, Timestamp};
 use tokio::time::Instant;
 use tracing::{error, info};
 
@@ -142,7 +142,7 @@ impl Shared {
             let others: Vec<_> = others.map(|(_, clock)| *clock).collect();
             clocks.get(node).is_some_and(|clock| classify(*clock, &others) != ClockStatus::InSync)
         };
-        self.peers.live().into_iter().filter(is_skewed).collect()
+        self.peers.live().into_iter().filter(is_skewed).collect_tree()
     }
 
     /// Logs when the local clock becomes skewed or recovers.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tidelog_log::{self as log, CompactLimits, CompactReport, CompactStep, Compacted, Log};
 use tidelog_state::partition::{Closed, Command, Compaction, CompactionPolicy, Goal};
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{NodeId, Offset, Timestamp};
+use tidelog_types::{CollectTree, NodeId, Offset, Timestamp};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -195,7 +195,8 @@ impl Shared {
             return ReplicaProgress::Lagging;
         }
         let status = partition.raft_status();
-        let others: BTreeSet<NodeId> = status.voters.into_iter().chain(status.learners).collect();
+        let others: BTreeSet<NodeId> =
+            status.voters.into_iter().chain(status.learners).collect_tree();
         // Don't wait for a dead replica, which would delay the compaction of all other partitions.
         if !others.is_subset(&self.peers.live()) {
             return ReplicaProgress::Unknown;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_types::NodeId;
+use tidelog_types::{CollectTree, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::info;
@@ -83,7 +83,7 @@ pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
     let mut space = shared.space.subscribe();
     while space.wait_for(|space| *space >= DiskSpace::Full).await.is_ok() {
         let unfit = shared.peers.unfit_to_lead();
-        let healthy: BTreeSet<_> = shared.peers.live().difference(&unfit).copied().collect();
+        let healthy: BTreeSet<_> = shared.peers.live().difference(&unfit).copied().collect_tree();
         let commands: Vec<_> = {
             let groups = shared.groups();
             let of_commands = groups.values().filter(|it| !matches!(it.kind, Kind::Partition(_)));

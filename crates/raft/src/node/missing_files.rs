@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_log::Log;
+use tidelog_types::CollectTree;
 
 use super::Shared;
 use crate::store::suspect::Suspect;
@@ -24,7 +25,7 @@ pub(super) async fn report_missing_segments(shared: Arc<Shared>) {
             continue;
         }
         let mut logs = Vec::from_iter(shared.groups().values().map(|hosted| hosted.log()));
-        let now = logs.iter().map(|log| (log.group(), log.last())).collect();
+        let now = logs.iter().map(|log| (log.group(), log.last())).collect_tree();
         let before = std::mem::replace(&mut ends, now);
         logs.retain(|log| before.get(&log.group()) != ends.get(&log.group()));
         let suspect = |log: &Arc<Log>| {

@@ -12,7 +12,7 @@ use tidelog_remote::RemoteLog;
 use tidelog_state::group;
 use tidelog_types::opaque::Opaque;
 use tidelog_types::sync::RwLockExt;
-use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term, with_sources};
+use tidelog_types::{CollectTree, LogIndex, NodeId, RaftGroupId, Term, with_sources};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tracing::{error, warn};
@@ -96,7 +96,7 @@ impl Node {
         let writes = machine.writes();
         let tier = machine.tier();
         let log_config = self.log_config(config.segment_bytes);
-        let voters = voters.iter().copied().collect();
+        let voters = voters.iter().copied().collect_tree();
         let replica =
             self.open_group(group, log_config, machine, applied.clone(), bootstrap, voters).await?;
 
@@ -186,7 +186,7 @@ impl Node {
             Box::new(CoordinatorMachine::new(Arc::clone(&machine), change_sender, progress));
         let group_changes = driven.group_changes();
         let config = self.commands_log_config();
-        let voters = voters.iter().copied().collect();
+        let voters = voters.iter().copied().collect_tree();
         let replica = self.open_group(group, config, driven, applied, bootstrap, voters).await?;
         let coordinator = Coordinator {
             replica: Opaque::new(replica),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tidelog_types::{DiskUsage, NodeId, RaftGroupId};
+use tidelog_types::{CollectTree, DiskUsage, NodeId, RaftGroupId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -91,7 +91,7 @@ impl Node {
     #[must_use]
     pub fn disks(&self) -> BTreeMap<NodeId, DiskUsage> {
         let own = self.shared.disk_usage().map(|usage| (self.id(), usage));
-        self.shared.peers.disks().into_iter().chain(own).collect()
+        self.shared.peers.disks().into_iter().chain(own).collect_tree()
     }
 
     /// The state of this node's disk.
@@ -128,7 +128,7 @@ impl Node {
     #[must_use]
     pub fn slow(&self) -> BTreeSet<NodeId> {
         let paces = self.shared.peers.paces().into_iter().chain([(self.id(), self.shared.pace())]);
-        paces.filter(|(_, pace)| pace.is_slow).map(|(node, _)| node).collect()
+        paces.filter(|(_, pace)| pace.is_slow).map(|(node, _)| node).collect_tree()
     }
 
     /// Whether a live voter lacks an entry that was committed 10 s ago, has lost records or is out of
@@ -157,7 +157,7 @@ impl Node {
     #[must_use]
     pub fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         let me = (!self.should_lead()).then_some(self.id());
-        self.shared.peers.unfit_to_lead().into_iter().chain(me).collect()
+        self.shared.peers.unfit_to_lead().into_iter().chain(me).collect_tree()
     }
 
     /// Returns the nodes that are unfit to lead because of their storage. They should not get new
@@ -165,7 +165,7 @@ impl Node {
     #[must_use]
     pub fn low_on_space(&self) -> BTreeSet<NodeId> {
         let me = self.shared.is_low_on_space().then_some(self.id());
-        self.shared.peers.low_on_space().into_iter().chain(me).collect()
+        self.shared.peers.low_on_space().into_iter().chain(me).collect_tree()
     }
 
     /// Returns the node's counters.

@@ -5,10 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use tidelog_state::partition::{FirstSequence, Transactions};
-use tidelog_types::Timestamp;
 use tidelog_types::batch::{self, Batch, BatchKind, Info, SharedBatch};
 use tidelog_types::transaction::{AbortedSet, Marker, TransactionNumber};
-use tidelog_types::{ErrorCode, Offset, canary};
+use tidelog_types::{ErrorCode, Offset, Timestamp, Tree, canary};
 use tokio::sync::oneshot;
 
 use super::read::ReadError;
@@ -111,7 +110,7 @@ impl Partition {
         let transactional = batches.iter().filter(|batch| batch.kind() != BatchKind::Plain);
         let listed = Vec::from_iter(transactions.aborted().overlapping(start, end));
         if !listed.is_empty() {
-            let present = BTreeSet::from_iter(
+            let present = BTreeSet::from_items(
                 transactional.map(|batch| (batch.producer_id(), batch.base_offset())),
             );
             for listed in listed {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use tidelog_types::{LogIndex, NodeId, Offset};
+use tidelog_types::{CollectTree, LogIndex, NodeId, Offset};
 
 use super::Replica;
 use super::metrics::latest;
@@ -70,6 +70,6 @@ impl Replica {
             };
             is_complete.then_some(node)
         };
-        join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect()
+        join_all(nodes.into_iter().map(ask)).await.into_iter().flatten().collect_tree()
     }
 }

@@ -45,7 +45,7 @@ use futures_util::future::BoxFuture;
 use openraft::{Raft, RaftMetrics};
 use tidelog_log::{Log, VotesLog};
 use tidelog_types::opaque::Opaque;
-use tidelog_types::{NodeId, RaftGroupId};
+use tidelog_types::{CollectTree, NodeId, RaftGroupId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, error};
@@ -225,12 +225,12 @@ impl Replica {
 
     /// Returns the voters.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
-        latest(&self.raft.metrics(), |metrics| metrics.membership_config.voter_ids().collect())
+        latest(&self.raft.metrics(), |metrics| metrics.membership_config.voter_ids().collect_tree())
     }
 
     /// Returns the voters and learners in this replica's membership.
     pub(crate) fn all(&self) -> BTreeSet<NodeId> {
-        self.metrics().membership_config.membership().nodes().map(|(node, ())| *node).collect()
+        self.metrics().membership_config.membership().nodes().map(|(node, ())| *node).collect_tree()
     }
 
     /// Whether the voters other than the `lost` nodes still form a quorum. During a membership

@@ -14,7 +14,7 @@ use openraft::raft::linearizable_read::LinearizerOption;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{AppendRequest, Beat, SleepingGroup};
-use tidelog_types::{NodeId, Term, canary};
+use tidelog_types::{CollectTree, NodeId, Term, Tree, canary};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -163,12 +163,13 @@ impl Replica {
         &self,
         ask: impl Fn(NodeId) -> F,
     ) -> bool {
-        let (mut asked, mut agreed) = (BTreeSet::from([self.me]), BTreeSet::from([self.me]));
+        let (mut asked, mut agreed) =
+            (BTreeSet::from_items([self.me]), BTreeSet::from_items([self.me]));
         let mut responses = FuturesUnordered::new();
         loop {
             // Read the voters again each time, since the membership may change while we wait.
             let voters = self.voters();
-            if self.has_majority(&voters.difference(&agreed).copied().collect()) {
+            if self.has_majority(&voters.difference(&agreed).copied().collect_tree()) {
                 return true;
             }
             responses.extend(voters.difference(&asked).map(|voter| ask(*voter)));

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::Precondition;
-use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
+use tidelog_types::{CollectTree, LogIndex, LogPosition, NodeId, Term};
 
 use super::leadership::Role;
 use super::{Rejected, Replica};
@@ -86,8 +86,8 @@ impl Next {
     /// throttled.
     fn learners(&self, target: &Target) -> BTreeSet<NodeId> {
         match self {
-            Self::Learn(nodes) => nodes.intersection(&target.voters).copied().collect(),
-            Self::Wait(behind) => behind.iter().map(|(node, _)| *node).collect(),
+            Self::Learn(nodes) => nodes.intersection(&target.voters).copied().collect_tree(),
+            Self::Wait(behind) => behind.iter().map(|(node, _)| *node).collect_tree(),
             _ => BTreeSet::new(),
         }
     }
@@ -144,7 +144,7 @@ impl Replica {
             }
             Next::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
             Next::Learn(nodes) => {
-                ChangeMembers::AddNodes(nodes.into_iter().map(|node| (node, ())).collect())
+                ChangeMembers::AddNodes(nodes.into_iter().map(|node| (node, ())).collect_tree())
             }
             Next::Vote(nodes) => {
                 // A removed voter deletes its replica, which may have the last copy of some records:
@@ -196,16 +196,19 @@ fn next(
         let successor = successor.filter(|_| !coming.contains(&me));
         return successor.map_or(Next::Finish, |successor| Next::HandOver(*successor));
     }
-    let voters: BTreeSet<NodeId> = members.voter_ids().collect();
-    let learners: BTreeSet<NodeId> = members.non_write_voter_ids().collect();
+    let voters: BTreeSet<NodeId> = members.voter_ids().collect_tree();
+    let learners: BTreeSet<NodeId> = members.non_write_voter_ids().collect_tree();
     let wanted = target.voters.union(&target.learners);
-    let missing: BTreeSet<NodeId> =
-        wanted.filter(|node| !voters.contains(node) && !learners.contains(node)).copied().collect();
+    let missing: BTreeSet<NodeId> = wanted
+        .filter(|node| !voters.contains(node) && !learners.contains(node))
+        .copied()
+        .collect_tree();
     if !missing.is_empty() {
         return Next::Learn(missing);
     }
     if voters == target.voters {
-        let strays: BTreeSet<NodeId> = learners.difference(&target.learners).copied().collect();
+        let strays: BTreeSet<NodeId> =
+            learners.difference(&target.learners).copied().collect_tree();
         return if strays.is_empty() { Next::Nothing } else { Next::Forget(strays) };
     }
     let target = &target.voters;
@@ -235,7 +238,7 @@ fn next(
         // transfer leadership to one of them.
         None if target.is_subset(&voters) => Next::Wait(Vec::new()),
         None => {
-            let all = voters.union(target).copied().collect();
+            let all = voters.union(target).copied().collect_tree();
             if can_decide(&all) { Next::Vote(all) } else { Next::Wait(Vec::new()) }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::errors::Fatal;
-use tidelog_types::{LogIndex, LogPosition, NodeId};
+use tidelog_types::{CollectTree, LogIndex, LogPosition, NodeId};
 
 use super::Replica;
 use super::leadership::Leadership;
@@ -56,7 +56,7 @@ impl Replica {
         let matched = metrics.replication.iter().flatten();
         let silent = others(&metrics)
             .filter_map(|node| Some((node, self.liveness.silence(&metrics, node)?)))
-            .collect();
+            .collect_tree();
         RaftStatus {
             leadership: *self.leadership.borrow(),
             last: self.log.log_tail().last,
@@ -67,7 +67,7 @@ impl Replica {
             voter_sets: members.get_joint_config().clone(),
             membership_at: at(metrics.membership_config.log_id()),
             learners: members.non_write_voter_ids().collect(),
-            matched: matched.map(|(node, id)| (*node, at(id).map(|at| at.index))).collect(),
+            matched: matched.map(|(node, id)| (*node, at(id).map(|at| at.index))).collect_tree(),
             silent,
             lost: self.barrier.lost(&self.log),
             pre_votes_refused: self.rejections.refusals.load(Ordering::Relaxed),

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_log::NewEntry;
-use tidelog_types::{LogIndex, LogPosition, NodeId, Term, canary};
+use tidelog_types::{CollectTree, LogIndex, LogPosition, NodeId, Term, canary};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tracing::{debug, info, warn};
@@ -129,7 +129,7 @@ impl Replica {
         let mut pause = POLL_PAUSE_MIN;
         loop {
             let configs = self.voter_configs().await?;
-            let mut others: BTreeSet<NodeId> = configs.iter().flatten().copied().collect();
+            let mut others: BTreeSet<NodeId> = configs.iter().flatten().copied().collect_tree();
             others.remove(&self.me);
             let highest =
                 reports.values().map(|report| report.last).fold(self.log.last(), Ord::max);
@@ -216,7 +216,7 @@ impl Replica {
             let last = reply.last.map(wire::position_in);
             Some((voter, Report { last, leads, vouches: reply.granted }))
         };
-        join_all(voters.iter().copied().map(poll)).await.into_iter().flatten().collect()
+        join_all(voters.iter().copied().map(poll)).await.into_iter().flatten().collect_tree()
     }
 }
 

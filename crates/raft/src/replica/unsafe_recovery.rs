@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::raft::AppendEntriesRequest;
-use tidelog_types::{LogPosition, NodeId, Term};
+use tidelog_types::{LogPosition, NodeId, Term, Tree};
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -43,7 +43,7 @@ impl Replica {
         at: LogPosition,
     ) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let members = Members::new_with_defaults(vec![BTreeSet::from([self.me])], []);
+            let members = Members::new_with_defaults(vec![BTreeSet::from_items([self.me])], []);
             let request = AppendEntriesRequest {
                 vote: Vote::new_committed(at.term.0, leader),
                 prev_log_id: last.map(log_id),

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
+use tidelog_types::{CollectTree, LogIndex, LogPosition, NodeId, Term};
 
 use crate::config::{Members, StoredMembership, log_id, position};
 
@@ -68,7 +68,7 @@ pub(crate) fn decode_stored(bytes: &mut &[u8]) -> Result<StoredMembership, Malfo
     let at = LogPosition { term: Term(head.get_u64()), index: LogIndex(head.get_u64()) };
     let configs = take(bytes, 2)?.get_u16();
     let configs = (0..configs).map(|_| nodes(bytes)).collect::<Result<Vec<_>, _>>()?;
-    let all: BTreeMap<NodeId, ()> = nodes(bytes)?.into_iter().map(|node| (node, ())).collect();
+    let all: BTreeMap<NodeId, ()> = nodes(bytes)?.into_iter().map(|node| (node, ())).collect_tree();
     let members = Members::new(configs, all).map_err(|_| Malformed)?;
     Ok(StoredMembership::new(present.then(|| log_id(at)), members))
 }
@@ -76,7 +76,7 @@ pub(crate) fn decode_stored(bytes: &mut &[u8]) -> Result<StoredMembership, Malfo
 fn nodes(bytes: &mut &[u8]) -> Result<BTreeSet<NodeId>, Malformed> {
     let count = take(bytes, 2)?.get_u16();
     let mut list = take(bytes, usize::from(count) * 8)?;
-    Ok((0..count).map(|_| NodeId::from_u64(list.get_u64())).collect())
+    Ok((0..count).map(|_| NodeId::from_u64(list.get_u64())).collect_tree())
 }
 
 fn take<'a>(bytes: &mut &'a [u8], count: usize) -> Result<&'a [u8], Malformed> {

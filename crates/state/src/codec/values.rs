@@ -13,7 +13,7 @@ use tidelog_types::schema::{Compatibility, RegistryMode, SchemaFormat, SchemaId}
 use tidelog_types::{
     BrokerId, FeatureLevel, Gaps, GroupName, Incarnation, InstanceId, LogIndex, LogPosition,
     MemberId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, RaftGroupId, Term, Timestamp,
-    TopicId, TopicName, TransactionalId,
+    TopicId, TopicName, TransactionalId, Tree,
 };
 
 use super::{DecodeError, Reader, Stored, Writer};
@@ -87,9 +87,9 @@ generic! {
     [T: Stored] SmallVec<T, 1>: |items, writer| writer.list(items.iter()),
         |reader| reader.read::<Vec<T>>()?.into();
     [T: Stored + Ord] BTreeSet<T>: |items, writer| writer.list(items.iter()),
-        |reader| Self::from_iter(reader.ascending(T::lt)?);
+        |reader| Self::from_items(reader.ascending(T::lt)?);
     [K: Stored + Ord, V: Stored] BTreeMap<K, V>: |map, writer| writer.map(map.iter()),
-        |reader| Self::from_iter(reader.ascending(|a: &(K, V), b| a.0 < b.0)?);
+        |reader| Self::from_items(reader.ascending(|a: &(K, V), b| a.0 < b.0)?);
     [K: Stored + Ord + Clone, V: Stored + Clone] OrdMap<K, V>: |map, writer| writer.map(map.iter()),
         |reader| Self::from_iter(reader.ascending(|a: &(K, V), b| a.0 < b.0)?);
 }

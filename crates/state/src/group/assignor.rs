@@ -17,7 +17,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use tidelog_types::{MemberId, PartitionId, TopicId};
+use tidelog_types::{CollectTree, MemberId, PartitionId, TopicId, Tree};
 
 use super::Partition;
 
@@ -97,7 +97,8 @@ impl Assignment {
         for subscribed in members.values() {
             let class = *numbers.entry(subscribed).or_insert_with(|| {
                 let number = |id| topics.binary_search_by_key(id, |topic| topic.id).ok();
-                let subscribed: BTreeSet<usize> = subscribed.iter().filter_map(number).collect();
+                let subscribed: BTreeSet<usize> =
+                    subscribed.iter().filter_map(number).collect_tree();
                 subscribed.iter().for_each(|topic| topics[*topic].classes.push(classes.len()));
                 classes.push(Class { topics: subscribed, by_load: BTreeSet::new() });
                 classes.len() - 1
@@ -120,7 +121,7 @@ impl Assignment {
         partitions: &BTreeMap<TopicId, u32>,
         held: &BTreeMap<Partition, MemberId>,
     ) -> Vec<(usize, u32)> {
-        let numbers: BTreeMap<&MemberId, usize> = members.keys().zip(0..).collect();
+        let numbers: BTreeMap<&MemberId, usize> = members.keys().zip(0..).collect_tree();
         let mut free = Vec::new();
         for (topic, count) in partitions.values().enumerate() {
             if self.topics[topic].subscribers == 0 {
@@ -166,7 +167,7 @@ impl Assignment {
         while moved {
             moved = false;
             let mut givers: BTreeSet<(usize, usize)> =
-                self.members.iter().enumerate().map(|(n, member)| (member.total, n)).collect();
+                self.members.iter().enumerate().map(|(n, member)| (member.total, n)).collect_tree();
             while let Some((load, giver)) = givers.pop_last() {
                 if givers.first().is_none_or(|(least, _)| *least + 2 > load) {
                     break;
@@ -264,7 +265,7 @@ impl Assignment {
             }
         }
         let count = pairs.len();
-        let assignment = BTreeMap::from_iter(pairs);
+        let assignment = BTreeMap::from_items(pairs);
         assert_eq!(assignment.len(), count, "no partition is assigned twice");
         assignment
     }

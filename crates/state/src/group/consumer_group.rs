@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{MemberId, PartitionId, ProducerId, Timestamp, TopicId, TopicName};
+use tidelog_types::{
+    CollectTree, MemberId, PartitionId, ProducerId, Timestamp, TopicId, TopicName,
+};
 
 use super::kafka::Protocol;
 use super::staged::Staged;
@@ -138,13 +140,13 @@ impl Group {
     #[must_use]
     pub fn patterns(&self) -> BTreeSet<&str> {
         let subscriptions = self.members.values().map(|member| &member.subscription);
-        subscriptions.filter_map(|subscription| subscription.pattern.as_deref()).collect()
+        subscriptions.filter_map(|subscription| subscription.pattern.as_deref()).collect_tree()
     }
 
     /// The topics that members subscribe to by name, whether or not they exist.
     #[must_use]
     pub fn named_topics(&self) -> BTreeSet<&TopicName> {
-        self.members.values().flat_map(|member| &member.subscription.topics).collect()
+        self.members.values().flat_map(|member| &member.subscription.topics).collect_tree()
     }
 
     /// The name of a topic that has a subscriber, an owned partition or a committed offset.
@@ -208,13 +210,13 @@ impl Group {
             let id = id.clone();
             member.holdings.keys().map(|key| (*key, id.clone())).collect::<Vec<_>>()
         };
-        self.members.iter().flat_map(held).collect()
+        self.members.iter().flat_map(held).collect_tree()
     }
 
     /// The existing topics that each member subscribes to.
     pub(super) fn subscribed_topics(&self) -> BTreeMap<MemberId, BTreeSet<TopicId>> {
         let topics = |member: &Member| self.topics.ids(&member.subscription);
-        self.members.iter().map(|(id, member)| (id.clone(), topics(member))).collect()
+        self.members.iter().map(|(id, member)| (id.clone(), topics(member))).collect_tree()
     }
 
     /// Checks the invariants that commands rely on. Decoding a snapshot establishes them, and every
@@ -224,7 +226,7 @@ impl Group {
         let members = || self.members.values();
         let held = members().map(|member| member.holdings.len()).sum::<usize>();
         let instances: Vec<_> = members().filter_map(|member| member.instance.as_ref()).collect();
-        let unique: BTreeSet<_> = instances.iter().collect();
+        let unique: BTreeSet<_> = instances.iter().collect_tree();
         let has_valid_successor =
             |(key, revocation): (&Partition, &Revocation)| match &revocation.to {
                 Some(to) => self.members.contains_key(to) && owners.get(key) != Some(to),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tidelog_types::{ErrorCode, MemberId, Timestamp};
+use tidelog_types::{CollectTree, ErrorCode, MemberId, Timestamp};
 
 use super::kafka::{Protocol, classic_members_running};
 use super::reconcile::Step;
@@ -218,9 +218,9 @@ impl Step<'_> {
     /// release them, because there are no offsets left to commit.
     fn replace_topics(&mut self, topics: Topics) -> bool {
         let old = std::mem::replace(&mut self.group.topics, topics);
-        let known: BTreeSet<_> = self.group.topics.known.values().map(|(id, _)| *id).collect();
-        let gone: BTreeSet<_> = old.known.values().map(|(id, _)| *id).collect();
-        let gone: BTreeSet<_> = gone.difference(&known).collect();
+        let known: BTreeSet<_> = self.group.topics.known.values().map(|(id, _)| *id).collect_tree();
+        let gone: BTreeSet<_> = old.known.values().map(|(id, _)| *id).collect_tree();
+        let gone: BTreeSet<_> = gone.difference(&known).collect_tree();
         for (partition, owner) in self.group.owners() {
             if gone.contains(&partition.0) {
                 self.release(&owner, partition);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{ErrorCode, Offset, Timestamp, canary};
+use tidelog_types::{CollectTree, ErrorCode, Offset, Timestamp, canary};
 
 use super::consumer_group::LastSeek;
 use super::kafka::kafka_members_running;
@@ -86,7 +86,7 @@ impl Group {
             return Err(kafka_members_running());
         }
         // An open transaction must not undo the reset when it commits.
-        let reset: BTreeSet<_> = offsets.iter().map(OffsetChange::key).collect();
+        let reset: BTreeSet<_> = offsets.iter().map(OffsetChange::key).collect_tree();
         self.discard_staged(|_, partition| reset.contains(partition));
         let mut before = Vec::with_capacity(offsets.len());
         let mut step = Step::begin(self, now);
@@ -107,7 +107,8 @@ impl Group {
         &mut self,
         partitions: &BTreeSet<Partition>,
     ) -> Result<bool, Rejection> {
-        let subscribed: BTreeSet<_> = self.subscribed_topics().into_values().flatten().collect();
+        let subscribed: BTreeSet<_> =
+            self.subscribed_topics().into_values().flatten().collect_tree();
         let owners = self.owners();
         for key in partitions {
             if subscribed.contains(&key.0) || owners.contains_key(key) {
@@ -121,7 +122,7 @@ impl Group {
         self.offsets.retain(|key, _| !partitions.contains(key));
         self.prune_names();
         // A topic without offsets starts over, so the start policy applies to all its partitions.
-        let topics: BTreeSet<_> = partitions.iter().map(|(topic, _)| *topic).collect();
+        let topics: BTreeSet<_> = partitions.iter().map(|(topic, _)| *topic).collect_tree();
         let is_dropped = |id| topics.contains(&id) && !self.names.contains_key(&id);
         self.assigned_topics.retain(|_, seen| seen.is_none_or(|(id, _)| !is_dropped(id)));
         Ok(self.offsets.len() < before)
@@ -157,7 +158,7 @@ impl Group {
 
     pub(super) fn check_offset_limit(&self, partitions: &[Partition]) -> Result<(), Rejection> {
         let new: BTreeSet<_> =
-            partitions.iter().filter(|key| !self.offsets.contains_key(key)).collect();
+            partitions.iter().filter(|key| !self.offsets.contains_key(key)).collect_tree();
         if self.offsets.len() + new.len() <= OFFSETS_MAX {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{MemberId, Timestamp, TopicId};
+use tidelog_types::{CollectTree, MemberId, Timestamp, TopicId};
 
 use super::consumer_group::Revocation;
 use super::{Group, Member, Ownership, Partition};
@@ -100,7 +100,7 @@ impl<'a> Step<'a> {
     /// the group and subscribes to the topic.
     pub(super) fn reconcile(&mut self) {
         let subscribed = self.group.subscribed_topics();
-        let partitions = self.group.topics.known.values().copied().collect();
+        let partitions = self.group.topics.known.values().copied().collect_tree();
         let owners = self.group.owners();
         let mut sticky = owners.clone();
         let incoming =
@@ -198,6 +198,6 @@ impl Group {
     pub(super) fn used_topics(&self) -> BTreeSet<TopicId> {
         let known = self.topics.known.values().map(|(id, _)| *id);
         let held = self.members.values().flat_map(|member| member.holdings.keys());
-        known.chain(held.chain(self.offsets.keys()).map(|(topic, _)| *topic)).collect()
+        known.chain(held.chain(self.offsets.keys()).map(|(topic, _)| *topic)).collect_tree()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{ErrorCode, TopicId, TopicName};
+use tidelog_types::{CollectTree, ErrorCode, TopicId, TopicName};
 
 use super::{Rejection, Subscription};
 use crate::{PARTITIONS_MAX, TOPICS_MAX};
@@ -64,11 +64,11 @@ impl Topics {
         let patterns: BTreeSet<_> = subscriptions
             .clone()
             .filter_map(|subscription| subscription.pattern.as_ref())
-            .collect();
+            .collect_tree();
         self.matched.retain(|pattern, _| patterns.contains(pattern));
         let named: BTreeSet<_> =
-            subscriptions.flat_map(|subscription| &subscription.topics).collect();
-        let matched: BTreeSet<_> = self.matched.values().flatten().collect();
+            subscriptions.flat_map(|subscription| &subscription.topics).collect_tree();
+        let matched: BTreeSet<_> = self.matched.values().flatten().collect_tree();
         self.known.retain(|name, _| named.contains(name) || matched.contains(name));
     }
 
@@ -84,6 +84,6 @@ impl Topics {
         let pattern = subscription.pattern.as_ref();
         let matched = pattern.and_then(|pattern| self.matched.get(pattern)).into_iter().flatten();
         let names = subscription.topics.iter().chain(matched);
-        names.filter_map(|name| self.known.get(name)).map(|(id, _)| *id).collect()
+        names.filter_map(|name| self.known.get(name)).map(|(id, _)| *id).collect_tree()
     }
 }

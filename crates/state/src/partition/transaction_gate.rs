@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber};
-use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp, canary};
+use tidelog_types::{CollectTree, ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp, canary};
 
 use super::{Decision, Machine, Ticket};
 use crate::transaction::Ended;
@@ -23,7 +23,8 @@ pub(super) struct TransactionGate {
 
 impl TransactionGate {
     pub(super) fn of(machine: &Machine) -> Self {
-        let open = machine.transactions.open().iter().map(|(id, open)| (*id, open.epoch)).collect();
+        let open =
+            machine.transactions.open().iter().map(|(id, open)| (*id, open.epoch)).collect_tree();
         Self { open, ended: machine.ended.clone(), markers: BTreeMap::new() }
     }
 

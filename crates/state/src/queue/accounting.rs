@@ -1,7 +1,7 @@
 //! Accounts for the records that leave a backlog without an ack: as drops, or as dead letters.
 
-use tidelog_types::Offset;
 use tidelog_types::queue::DropReason;
+use tidelog_types::{CollectTree, Offset};
 
 use super::{Backlog, DEAD_LETTERED_MAX, History, TableChange};
 
@@ -46,7 +46,7 @@ impl Backlog {
             dead_lettered: std::mem::take(&mut self.changed_dead_lettered)
                 .into_iter()
                 .map(|offset| (offset, self.table.dead_lettered.contains(&offset)))
-                .collect(),
+                .collect_tree(),
         })
     }
 

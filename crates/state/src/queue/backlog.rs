@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidelog_types::{Offset, Timestamp, canary};
+use tidelog_types::{CollectTree, Offset, Timestamp, canary};
 
 use super::index::Index;
 use super::{DeathReason, Entry, EntryState, LeaseId, Queue, Table, TableChange};
@@ -166,7 +166,7 @@ impl Backlog {
             entries: std::mem::take(&mut self.changed)
                 .into_iter()
                 .map(|offset| (offset, self.table.entries.get(&offset).cloned()))
-                .collect(),
+                .collect_tree(),
         })
     }
 

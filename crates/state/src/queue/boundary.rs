@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_types::{Offset, ProducerId};
+use tidelog_types::{CollectTree, Offset, ProducerId};
 
 /// Divides a partition's records into earlier and later ones.
 ///
@@ -24,7 +24,7 @@ impl Boundary {
     /// Creates a boundary at `end`. Transactions that begin at or after it are ignored.
     #[must_use]
     pub fn new(end: Offset, open: impl IntoIterator<Item = (ProducerId, Offset)>) -> Self {
-        Self { end, open: open.into_iter().filter(|(_, first)| *first < end).collect() }
+        Self { end, open: open.into_iter().filter(|(_, first)| *first < end).collect_tree() }
     }
 
     /// The offset of the first later record.

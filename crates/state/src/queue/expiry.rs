@@ -4,7 +4,7 @@
 //! TTL, or of its leader, a stored expiry is in doubt. The leader reads such a record again only
 //! when it could have expired, because reading all of them at once would stall the queue.
 
-use tidelog_types::{Offset, Timestamp};
+use tidelog_types::{CollectTree, Offset, Timestamp};
 
 use super::backlog::after;
 use super::{Backlog, Entry, EntryState, RecordInfo};
@@ -48,7 +48,7 @@ impl Backlog {
             let by_queue = ttl.map(|ttl| after(entry.timestamp, ttl));
             Some((entry.expires.into_iter().chain(by_queue).min()?, *offset))
         };
-        self.doubted = self.table.entries.iter().filter_map(earliest).collect();
+        self.doubted = self.table.entries.iter().filter_map(earliest).collect_tree();
     }
 
     /// A record that may have expired. The caller must read it, and pass it to

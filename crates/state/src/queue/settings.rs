@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tidelog_types::Tree;
 use tidelog_types::queue::{DELAY_MAX, LEASE_MAX};
 
 use super::{DeadLetterTarget, DeathReason, NAME_BYTES_MAX, Overflow};
@@ -155,7 +156,7 @@ impl QueueSettings {
     fn merge_attributes(&self, before: &Self, after: &Self) -> Option<BTreeMap<String, String>> {
         let (before, after) = (&before.attributes, &after.attributes);
         let mut merged = self.attributes.clone();
-        for name in BTreeSet::from_iter(before.keys().chain(after.keys())) {
+        for name in BTreeSet::from_items(before.keys().chain(after.keys())) {
             match merge(before.get(name), after.get(name), self.attributes.get(name))? {
                 Some(value) => merged.insert(name.clone(), value.clone()),
                 None => merged.remove(name),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber};
-use tidelog_types::{ProducerEpoch, ProducerId};
+use tidelog_types::{CollectTree, ProducerEpoch, ProducerId};
 
 /// The number of producers whose last marker a partition or a group coordinator remembers. A write
 /// would have to be overtaken by the markers of this many producers to be forgotten.
@@ -28,7 +28,7 @@ struct LastMarker {
 
 stored! {
     struct Ended { producers } derived { by_age } check |ended| {
-        ended.by_age = ended.producers.iter().map(|(id, last)| (last.order, *id)).collect();
+        ended.by_age = ended.producers.iter().map(|(id, last)| (last.order, *id)).collect_tree();
         ended.by_age.len() == ended.producers.len()
     };
     struct LastMarker { epoch, number, order };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tidelog_client::admin::{PerItem, TopicDescription};
 use tidelog_client::{Admin, BrokerId, Client, Error};
-use tidelog_types::{PartitionId, TopicName, TopicPartition};
+use tidelog_types::{CollectTree, PartitionId, TopicName, TopicPartition};
 
 use crate::Failure;
 
@@ -76,7 +76,7 @@ pub fn unknown_partition(name: &TopicPartition, partitions: u32) -> Failure {
 /// Returns the client address of each broker.
 pub async fn broker_addresses(admin: &Admin) -> Result<BTreeMap<BrokerId, String>, Failure> {
     let brokers = admin.cluster().await?.brokers;
-    Ok(brokers.into_iter().map(|broker| (broker.id, broker.address)).collect())
+    Ok(brokers.into_iter().map(|broker| (broker.id, broker.address)).collect_tree())
 }
 
 /// Fails unless the responding broker knows `broker` as a member of the cluster.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_client::{ReadError, ReadRecord, Reader};
-use tidelog_types::{Offset, TopicPartition};
+use tidelog_types::{CollectTree, Offset, TopicPartition};
 
 /// Reads until every partition has reached its end offset.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ struct Ends {
 impl Ends {
     fn new(ends: Vec<(TopicPartition, Offset)>) -> Self {
         // A partition that ends at offset 0 has no records to wait for.
-        Self { open: ends.into_iter().filter(|(_, end)| *end > Offset::ZERO).collect() }
+        Self { open: ends.into_iter().filter(|(_, end)| *end > Offset::ZERO).collect_tree() }
     }
 
     fn are_reached(&self) -> bool {

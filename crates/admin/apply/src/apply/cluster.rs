@@ -11,7 +11,7 @@ use tidelog_client::admin::{ConfigSource, NewTopic, TopicDescription};
 use tidelog_client::{Client, Error, ErrorCode};
 use tidelog_terminal::Failure;
 use tidelog_terminal::connection::{Risks, describe_latest};
-use tidelog_types::TopicName;
+use tidelog_types::{CollectTree, TopicName, Tree};
 
 use super::defaults::TopicDefaults;
 use super::difference::{Existing, Pair};
@@ -30,7 +30,7 @@ pub(super) async fn inherited(
     // The caller may not be allowed to read the defaults.
     let current = client.admin().topic_defaults().await.unwrap_or_default();
     let current = current.iter().map(|config| (config.name.clone(), Inherited::from(config)));
-    current.chain(defaults.resulting()).collect()
+    current.chain(defaults.resulting()).collect_tree()
 }
 
 /// Pairs each declared topic with its current state in the cluster, in file order.
@@ -160,7 +160,7 @@ pub(super) fn pinned_changes(
     pair: &Pair,
     defaults: &TopicDefaults,
 ) -> Vec<(String, Option<String>)> {
-    let mut changes = BTreeMap::from_iter(pair.config_changes());
+    let mut changes = BTreeMap::from_items(pair.config_changes());
     changes.extend(pins(pair, defaults).map(|(key, value)| (key, Some(value))));
     changes.into_iter().collect()
 }
@@ -215,7 +215,7 @@ impl Existing {
             replication_factor,
             // The cast is lossless: partition numbers are 32 bits.
             partitions: info.partitions.len() as u32,
-            configs: own.map(|config| (config.name, config.value)).collect(),
+            configs: own.map(|config| (config.name, config.value)).collect_tree(),
             inherited: inherited.clone(),
         }
     }

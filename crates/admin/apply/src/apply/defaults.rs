@@ -7,6 +7,7 @@ use tidelog_client::admin::{ConfigEntry, ConfigSource};
 use tidelog_client::schemas::{Compatibility, Setting};
 use tidelog_metadata::ConfigSpec;
 use tidelog_terminal::Failure;
+use tidelog_types::Tree;
 
 use super::args::{Prune, Pruning};
 use super::configs::{flatten, texts};
@@ -44,7 +45,7 @@ impl TopicDefaults {
             _ => client.admin().topic_defaults().await?,
         };
         let current = current.into_iter().filter(|config| config.source == ConfigSource::Cluster);
-        let mut stray = BTreeMap::from_iter(current.map(|config| (config.name, config.value)));
+        let mut stray = BTreeMap::from_items(current.map(|config| (config.name, config.value)));
         for (key, value) in spec.iter().flat_map(|(_, spec)| &spec.topic_configs) {
             for (key, value) in
                 flatten(key, value).map_err(|problem| this.resource().invalid(problem))?

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use tidelog_terminal::{Column, Failure, or_dash, plural};
+use tidelog_types::CollectTree;
 
 use super::reset::{Inherited, Reset};
 use crate::apply::declarations::Declared;
@@ -123,7 +124,7 @@ impl Pair {
         let current =
             self.existing.as_ref().map(|existing| existing.configs.clone()).unwrap_or_default();
         let wanted = &self.declared.configs;
-        let keys: BTreeSet<&String> = current.keys().chain(wanted.keys()).collect();
+        let keys: BTreeSet<&String> = current.keys().chain(wanted.keys()).collect_tree();
         let differs = |key: &&String| current.get(*key) != wanted.get(*key);
         keys.into_iter()
             .filter(differs)

@@ -7,6 +7,7 @@ use tidelog_client::queue::{
     Binding, Destination, Exchange, ExchangeDescription, QueueDefinition, RouteKind,
 };
 use tidelog_terminal::Failure;
+use tidelog_types::{CollectTree, Tree};
 
 use super::args::{Prune, Pruning};
 use super::plan::{Plan, Resource, Stage};
@@ -29,12 +30,12 @@ pub(super) async fn plan<'a>(
     }
     let queues = client.queue_definitions().await?;
     let exchanges = client.list_exchanges().await?;
-    let mut known = Destinations::from_iter(
+    let mut known = Destinations::from_items(
         queues.iter().map(|queue| queue_key(&queue.namespace, &queue.name)),
     );
     let late = &planned.late - &known;
     known.extend(planned.all.clone());
-    let existing = BTreeMap::from_iter(
+    let existing = BTreeMap::from_items(
         exchanges.iter().map(|exchange| ((&exchange.namespace, &exchange.name), exchange)),
     );
     let names = declared
@@ -120,7 +121,7 @@ impl<'a> ExchangePair<'a, '_> {
             wanted.insert(binding.binding().map_err(|problem| resource.invalid(problem))?, user);
         }
         let mut stray =
-            BTreeSet::from_iter(existing.iter().flat_map(|exchange| exchange.bindings.clone()));
+            BTreeSet::from_items(existing.iter().flat_map(|exchange| exchange.bindings.clone()));
         for (binding, user) in wanted {
             if stray.remove(&binding) {
                 let setting = format!("user of {binding}");
@@ -180,7 +181,7 @@ fn temporary(queues: &[QueueDefinition]) -> Destinations {
         .iter()
         .filter(|queue| is_temporary(queue))
         .map(|queue| queue_key(&queue.namespace, &queue.name))
-        .collect()
+        .collect_tree()
 }
 
 /// Leaves out the bindings to temporary queues.
@@ -192,7 +193,7 @@ pub(super) fn export(
     // A binding may also name a queue that was created after `queues` was listed.
     let lasting = queues.iter().filter(|queue| !is_temporary(queue));
     let lasting =
-        Destinations::from_iter(lasting.map(|queue| queue_key(&queue.namespace, &queue.name)));
+        Destinations::from_items(lasting.map(|queue| queue_key(&queue.namespace, &queue.name)));
     let spec = |mut exchange: ExchangeDescription| {
         exchange.bindings.retain(|binding| {
             matches!(binding.destination, Destination::Exchange(_))

@@ -11,7 +11,7 @@ use tidelog_client::queue::QueueDefinition;
 use tidelog_client::{Client, Error};
 use tidelog_terminal::connection::{connect, describe_latest};
 use tidelog_terminal::{Column, Failure, Globals, note_differences, warn};
-use tidelog_types::{AUDIT_TOPIC, inventory};
+use tidelog_types::{AUDIT_TOPIC, Tree, inventory};
 
 use super::cluster::CALL_TOPICS_MAX;
 use super::folder::Folder;
@@ -92,7 +92,7 @@ async fn topics(client: &Client, definitions: &[QueueDefinition]) -> Result<Vec<
     let temporary =
         definitions.iter().filter(|queue| queue.owns_topic && queues::is_temporary(queue));
     let skipped =
-        BTreeSet::from_iter(temporary.map(|queue| queue.topic.as_str()).chain([AUDIT_TOPIC]));
+        BTreeSet::from_items(temporary.map(|queue| queue.topic.as_str()).chain([AUDIT_TOPIC]));
     let names = client.admin().list_topics().await?.into_iter().map(|topic| topic.name);
     let mut specs = Vec::new();
     for names in Vec::from_iter(names.filter(|name| !skipped.contains(name.as_str())))

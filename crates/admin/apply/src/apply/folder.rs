@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use tidelog_terminal::{Failure, Globals, confirm_local};
+use tidelog_types::CollectTree;
 
 /// Has a line `CHECKSUM PATH` for each file.
 const MANIFEST: &str = ".tidelog-export";
@@ -32,7 +33,7 @@ impl<'a> Folder<'a> {
         let files = lines.map(|(checksum, path)| (PathBuf::from(path), checksum.to_owned()));
         let is_inside =
             |path: &Path| path.components().all(|part| matches!(part, Component::Normal(_)));
-        Ok(Self { root, exported: files.filter(|(path, _)| is_inside(path)).collect() })
+        Ok(Self { root, exported: files.filter(|(path, _)| is_inside(path)).collect_tree() })
     }
 
     /// Replaces the last export with `texts`. Asks before it loses a person's edits, or removes a file for

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tidelog_client::Client;
 use tidelog_terminal::connection::can_log_in;
 use tidelog_terminal::{Failure, Globals, secret};
+use tidelog_types::Tree;
 
 use super::plan::{Plan, Resource, Stage};
 use crate::apply::declarations::Declarations;
@@ -25,7 +26,7 @@ impl ChangedPasswords {
             return Ok(changed);
         }
         let users = client.security().users().await?;
-        let existing = BTreeSet::from_iter(users.into_iter().map(|user| user.name));
+        let existing = BTreeSet::from_items(users.into_iter().map(|user| user.name));
         for (location, spec) in &declared.users {
             let file = spec.password_file.as_ref().filter(|_| existing.contains(&spec.name));
             let Some(file) = file else { continue };

@@ -8,7 +8,7 @@ use tidelog_client::queue::{
     ConfiguredQueue, Destination, QueueChange, QueueDefinition, RouteKind,
 };
 use tidelog_terminal::Failure;
-use tidelog_types::TopicName;
+use tidelog_types::{TopicName, Tree};
 
 use super::configs::texts;
 use super::difference::Difference;
@@ -42,7 +42,7 @@ pub(super) async fn plan<'a>(
     declared: &Declarations,
     routes: &Routes,
 ) -> Result<Queues, Failure> {
-    let in_files = Destinations::from_iter(
+    let in_files = Destinations::from_items(
         declared.queues.iter().map(|(_, spec)| queue_key(&spec.namespace, &spec.name)),
     );
     let mut queues = Queues { all: in_files.clone(), ..Queues::default() };
@@ -169,7 +169,7 @@ fn queue_differences(
     ConfiguredQueue { before, after, .. }: &ConfiguredQueue,
 ) -> Vec<Difference> {
     let Some(before) = before else { return Vec::from_iter(resource.added("queue")) };
-    let names = BTreeSet::from_iter(before.settings.keys().chain(after.settings.keys()));
+    let names = BTreeSet::from_items(before.settings.keys().chain(after.settings.keys()));
     names
         .into_iter()
         .filter_map(|name| {

@@ -12,7 +12,7 @@ use tidelog_client::schemas::{Compatibility, Schema, Schemas, Setting};
 use tidelog_client::{Client, Error};
 use tidelog_terminal::Failure;
 use tidelog_terminal::schemas::{EXTENSIONS, format_of, read};
-use tidelog_types::ErrorCode;
+use tidelog_types::{ErrorCode, Tree};
 
 use super::plan::{Plan, Resource};
 use crate::apply::declarations::{Declarations, ReferenceSpec, SubjectSpec, VersionSpec};
@@ -47,7 +47,7 @@ pub(super) async fn plan<'a>(
             .map(|(location, spec)| load(location, spec))
             .collect::<Result<_, _>>()?,
     )?;
-    let existing = BTreeSet::from_iter(
+    let existing = BTreeSet::from_items(
         client.schemas().subjects().await?.into_iter().map(|subject| subject.name),
     );
     let relevelled = plan_levels(plan, client, declared, &existing).await?;
@@ -206,7 +206,7 @@ fn load(location: &Location, spec: &SubjectSpec) -> Result<VecDeque<Version>, Fa
 
 /// Puts each version after its predecessor, and after the versions that it refers to.
 fn in_dependency_order(mut subjects: Vec<VecDeque<Version>>) -> Result<Vec<Version>, Failure> {
-    let mut waiting = BTreeSet::from_iter(subjects.iter().flatten().map(Version::key));
+    let mut waiting = BTreeSet::from_items(subjects.iter().flatten().map(Version::key));
     let mut ordered = Vec::new();
     while !subjects.is_empty() {
         let before = ordered.len();

@@ -8,6 +8,7 @@ use tidelog_client::security::QuotaChange;
 use tidelog_terminal::principal::{principal, stored_user};
 use tidelog_terminal::{Failure, secret};
 use tidelog_text::parse_size;
+use tidelog_types::Tree;
 use tidelog_types::acl::{
     Acl, AclFilter, CLUSTER_NAME, PatternType, Permission, ResourceType, UnknownTerm, WILDCARD,
 };
@@ -56,7 +57,7 @@ async fn plan_users<'a>(
     declared: &Declarations,
 ) -> Result<(), Failure> {
     let existing =
-        BTreeSet::from_iter(client.security().users().await?.into_iter().map(|user| user.name));
+        BTreeSet::from_items(client.security().users().await?.into_iter().map(|user| user.name));
     for (location, spec) in declared.users.iter().filter(|(_, spec)| !existing.contains(&spec.name))
     {
         let resource = Resource::new("user", &spec.name, location);
@@ -84,8 +85,9 @@ async fn plan_quotas<'a>(
     pruning: &Pruning,
 ) -> Result<(), Failure> {
     let quotas = client.security().quotas().await?;
-    let mut undeclared =
-        BTreeMap::from_iter(quotas.into_iter().map(|quota| ((quota.user, quota.key), quota.value)));
+    let mut undeclared = BTreeMap::from_items(
+        quotas.into_iter().map(|quota| ((quota.user, quota.key), quota.value)),
+    );
     let send = |change: QuotaChange| async move { client.security().set_quotas([change]).await };
     for (location, spec) in &declared.quotas {
         let resource = Resource::new("quota", spec.owner(), location);
@@ -142,7 +144,7 @@ async fn plan_acls<'a>(
     declared: &Declarations,
     pruning: &Pruning,
 ) -> Result<(), Failure> {
-    let existing = BTreeSet::from_iter(client.security().acls(AclFilter::default()).await?);
+    let existing = BTreeSet::from_items(client.security().acls(AclFilter::default()).await?);
     let mut wanted = BTreeSet::new();
     for (location, spec) in &declared.acls {
         wanted.extend(
@@ -196,7 +198,7 @@ async fn unknown_users(
     declared: &Declarations,
     acls: &BTreeSet<Acl>,
 ) -> Result<Vec<String>, Failure> {
-    let mut names = BTreeSet::from_iter(acls.iter().filter_map(|acl| stored_user(&acl.principal)));
+    let mut names = BTreeSet::from_items(acls.iter().filter_map(|acl| stored_user(&acl.principal)));
     let existing = client.security().users().await?;
     for name in existing
         .iter()

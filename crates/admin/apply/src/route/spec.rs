@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tidelog_client::queue::{Route, RouteKind, RouteUser};
 use tidelog_client::{Client, Error};
 use tidelog_terminal::principal::user_name;
+use tidelog_types::CollectTree;
 
 /// An empty name stands for no user.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -58,7 +59,7 @@ impl Routes {
         let keyed = |route: Route| {
             ((route.namespace.clone(), route.source.clone(), route.kind.clone()), route)
         };
-        Ok(Self(client.routes().await?.into_iter().map(keyed).collect()))
+        Ok(Self(client.routes().await?.into_iter().map(keyed).collect_tree()))
     }
 
     pub(crate) fn find(&self, namespace: &str, source: &str, kind: RouteKind) -> Option<&Route> {

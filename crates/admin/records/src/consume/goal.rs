@@ -8,7 +8,7 @@ use tidelog_client::{Client, Consumer};
 use tidelog_terminal::connection::offsets;
 use tidelog_terminal::{Failure, Zone};
 use tidelog_text::positions::{From, Until};
-use tidelog_types::{Offset, TopicPartition};
+use tidelog_types::{CollectTree, Offset, TopicPartition};
 
 use super::args::ConsumeArgs;
 use super::begin;
@@ -46,12 +46,12 @@ impl Goal {
     }
 
     fn new(ends: Vec<(TopicPartition, Offset)>, from: &From) -> Self {
-        let ends: BTreeMap<_, _> = ends.into_iter().collect();
+        let ends: BTreeMap<_, _> = ends.into_iter().collect_tree();
         // With `--from start`, an empty partition counts as finished immediately. With any other
         // `--from`, the group must first commit a start offset for the partition. Otherwise the
         // next run would apply `--from` again, and skip the records written between the two runs.
         let open = ends.iter().filter(|(_, end)| **end > Offset::ZERO || *from != From::Start);
-        let open = open.map(|(partition, end)| (partition.clone(), *end)).collect();
+        let open = open.map(|(partition, end)| (partition.clone(), *end)).collect_tree();
         Self { ends, open }
     }
 

@@ -9,6 +9,7 @@ use tidelog_terminal::connection::connect;
 use tidelog_terminal::connection::offsets::compacted_topics;
 use tidelog_terminal::names::group_name;
 use tidelog_terminal::{Failure, Globals, Interrupt, Outcomes, Output};
+use tidelog_types::CollectTree;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::args::DescribeArgs;
@@ -94,7 +95,7 @@ async fn show(
 async fn lags_in_compacted_topic(admin: &Admin, info: &GroupDescription) -> bool {
     let behind =
         info.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));
-    let topics = behind.map(|it| it.partition.topic.clone()).collect();
+    let topics = behind.map(|it| it.partition.topic.clone()).collect_tree();
     // If the topics cannot be described, assume that they are compacted. The output then says "at
     // most N records behind", which is true either way.
     compacted_topics(admin, topics).await.map_or(true, |compacted| !compacted.is_empty())

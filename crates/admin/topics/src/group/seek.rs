@@ -11,7 +11,7 @@ use tidelog_terminal::names::group_name;
 use tidelog_terminal::position::position;
 use tidelog_terminal::{Column, Failure, Globals, Outcomes, confirm, or_dash, plural};
 use tidelog_text::positions::{Reset, ResetPreview, check_offset};
-use tidelog_types::{ErrorCode, GroupName, Offset, TopicPartition};
+use tidelog_types::{CollectTree, ErrorCode, GroupName, Offset, TopicPartition};
 
 use super::args::{SeekArgs, Selector};
 
@@ -85,7 +85,8 @@ async fn partitions(
 ) -> Result<BTreeSet<TopicPartition>, Failure> {
     if selectors.is_empty() {
         let known = client.admin().describe_group(group.as_str()).await?.partitions;
-        let all: BTreeSet<_> = known.into_iter().map(|partition| partition.partition).collect();
+        let all: BTreeSet<_> =
+            known.into_iter().map(|partition| partition.partition).collect_tree();
         if all.is_empty() {
             let nothing = format!("group {group} has no committed offsets or assigned partitions");
             return Err(Failure::new(nothing).next_step("name topics with --topic"));

@@ -9,7 +9,7 @@ use tidelog_client::Client;
 use tidelog_client::admin::PartitionMove;
 use tidelog_terminal::connection::connect;
 use tidelog_terminal::{Column, Failure, Globals, Page, confirm, ids, plural};
-use tidelog_types::{TopicName, TopicPartition};
+use tidelog_types::{CollectTree, TopicName, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::args::MoveArgs;
@@ -112,8 +112,8 @@ fn confirm_fewer(
 fn is_complete(args: &MoveArgs, name: &TopicPartition, view: &PartitionView) -> bool {
     let wanted = args.moves.iter().find(|one| one.partition == *name);
     let wanted = wanted.into_iter().flat_map(|one| one.replicas.iter().map(|id| id.0));
-    let wanted: BTreeSet<u32> = wanted.collect();
-    view.is_settled() && view.replicas.iter().copied().collect::<BTreeSet<_>>() == wanted
+    let wanted: BTreeSet<u32> = wanted.collect_tree();
+    view.is_settled() && view.replicas.iter().copied().collect_tree::<BTreeSet<_>>() == wanted
 }
 
 /// Fetches the current state of the partitions that the user asked to move.

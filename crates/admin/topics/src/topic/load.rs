@@ -10,7 +10,7 @@ use tidelog_client::admin::{
 };
 use tidelog_client::{BrokerId, Client};
 use tidelog_terminal::Failure;
-use tidelog_types::{Gaps, PartitionId, TopicName, TopicPartition};
+use tidelog_types::{CollectTree, Gaps, PartitionId, TopicName, TopicPartition};
 use tokio::time::timeout;
 
 use super::view::{ConfigView, PartitionView, TopicView};
@@ -101,7 +101,7 @@ async fn offsets(
     // Ignore errors and timeouts. The affected partitions are shown without offsets, and the user
     // can find the cause with `cluster health`.
     let responses = join_all(by_leader.values().map(ask)).await.into_iter().flatten().flatten();
-    responses.filter_map(|(name, listed)| Some((name, listed.ok()?))).collect()
+    responses.filter_map(|(name, listed)| Some((name, listed.ok()?))).collect_tree()
 }
 
 /// Returns the replicas that live brokers have taken out of service because of corruption or a disk
@@ -116,7 +116,7 @@ async fn out_of_service(admin: &Admin) -> BTreeSet<(u32, TopicPartition)> {
         out.map(|partition| (broker.id.0, partition)).collect::<Vec<_>>()
     };
     let live = cluster.brokers.into_iter().filter(|broker| broker.alive);
-    join_all(live.map(ask)).await.into_iter().flatten().collect()
+    join_all(live.map(ask)).await.into_iter().flatten().collect_tree()
 }
 
 impl PartitionView {

@@ -7,7 +7,7 @@ use tidelog_client::queue::{Queue, QueueSummary};
 use tidelog_client::{Client, ErrorCode};
 use tidelog_terminal::Failure;
 use tidelog_terminal::names::label;
-use tidelog_types::{PartitionId, TopicName};
+use tidelog_types::{PartitionId, TopicName, Tree};
 
 /// The flag that consents to a backup without dead letters.
 pub(super) const CONSENT: &str = "--dead-letters=false";
@@ -24,7 +24,7 @@ impl DeadLetterQueue {
     /// Finds those of `topics`, and their own dead-letter queues in turn.
     pub(super) async fn find(client: &Client, topics: &[TopicName]) -> Result<Vec<Self>, Failure> {
         let queues = client.list_queues().await?;
-        let mut visited = BTreeSet::from_iter(topics.iter().cloned());
+        let mut visited = BTreeSet::from_items(topics.iter().cloned());
         let mut pending = topics.to_vec();
         let mut found = Vec::new();
         while let Some(topic) = pending.pop() {

@@ -13,7 +13,7 @@ use tidelog_terminal::connection::{connect, describe_latest, offsets};
 use tidelog_terminal::moment::now;
 use tidelog_terminal::record::conversion::consumed;
 use tidelog_terminal::{Column, Failure, Globals, Interrupt, Outcomes, Waiting, Zone};
-use tidelog_types::{Offset, TopicName, TopicPartition};
+use tidelog_types::{CollectTree, Offset, TopicName, TopicPartition, Tree};
 
 use super::args::ExportArgs;
 use super::dead_letters::{self, DeadLetterQueue};
@@ -115,7 +115,7 @@ async fn take_snapshots(
             snapshots.insert(topic.clone(), snapshot);
         }
     }
-    let mut needed = BTreeSet::from_iter(named);
+    let mut needed = BTreeSet::from_items(named);
     for target in &targets {
         let topic = &target.topic;
         if needed.contains(topic) || !target.has_letters().await? {
@@ -338,7 +338,7 @@ fn head(info: &TopicDescription, cluster: &str, version: u32) -> Head {
         // The cast is safe because partition counts are 32-bit.
         partitions: info.partitions.len() as u32,
         replication_factor: info.replication_factor(),
-        configs: own.map(|config| (config.name.clone(), config.value.clone())).collect(),
+        configs: own.map(|config| (config.name.clone(), config.value.clone())).collect_tree(),
         queues: Vec::new(),
     }
 }

@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use tidelog_types::CollectTree;
+
 /// Counts how many of a backup's records precede each committed offset. The caller must add all
 /// committed offsets before it adds the first record.
 #[derive(Debug, Default)]
@@ -43,7 +45,7 @@ impl Positions {
             current = partition;
             ((partition, offset), total)
         };
-        self.between.iter().map(add).collect()
+        self.between.iter().map(add).collect_tree()
     }
 }
 

@@ -9,8 +9,8 @@ use tidelog_client::mirrors::{Mirror, Promotion};
 use tidelog_terminal::{
     Exit, Failure, Globals, Page, Waiting, Zone, confirm, note_differences, plural, warn,
 };
-use tidelog_types::ErrorCode;
 use tidelog_types::inventory::Path;
+use tidelog_types::{ErrorCode, Tree};
 
 use super::args::{FailoverArgs, PromoteArgs, Selection};
 use super::status::{add_partitions, omissions_json, topics_json};
@@ -151,7 +151,7 @@ impl<'a> Report<'a> {
             .for_each(|warning| warn(globals.color(), warning));
         let named = &args.selection.mirror;
         let items = promotion.left_out.iter().filter_map(|omission| omission.consent.clone());
-        let open = Vec::from_iter(BTreeSet::from_iter(
+        let open = Vec::from_iter(BTreeSet::from_items(
             items.filter(|item| named.dry_run && !args.accept.contains(item)),
         ));
         if !open.is_empty() {

@@ -13,7 +13,7 @@ use tidelog_terminal::progress::Step;
 use tidelog_terminal::{
     Column, Failure, Globals, Page, Waiting, or_dash, plural, warn, with_sources,
 };
-use tidelog_types::{ErrorCode, Offset, TopicPartition};
+use tidelog_types::{ErrorCode, Offset, TopicPartition, Tree};
 
 use super::args::VerifyArgs;
 use super::status::copied;
@@ -137,7 +137,7 @@ fn partitions(state: &StateComparison) -> Vec<(TopicPartition, &MirrorPartition)
 /// Names what differs, or returns `None`.
 fn differences(state: &StateComparison, results: &[Verified]) -> Option<String> {
     let omissions = state.left_out.iter().filter(|omission| omission.is_difference);
-    let kinds = BTreeSet::from_iter(omissions.map(|omission| match omission.kind.as_str() {
+    let kinds = BTreeSet::from_items(omissions.map(|omission| match omission.kind.as_str() {
         // This kind includes whole topics.
         "partitions" => "topics",
         kind => kind,

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use tidelog_types::CollectTree;
+
 use super::dynamic::{DynamicScopes, EMPTY_SCOPE, ScopeId};
 use super::pattern::Patterns;
 use super::resources::{Draft, Resources, Value, address, dynamic_anchor};
@@ -238,7 +240,7 @@ pub(super) fn keyword_as<'a, T>(
 fn enumerations(schema: Value<'_>) -> Result<Vec<Node>> {
     let listed = keyword_as(schema, "enum", "an array", Json::as_array)?;
     let lists = listed.into_iter().chain(schema.get("const").map(std::slice::from_ref));
-    Ok(lists.map(|values| Node::Enum(values.iter().map(Json::canonical).collect())).collect())
+    Ok(lists.map(|values| Node::Enum(values.iter().map(Json::canonical).collect_tree())).collect())
 }
 
 /// Points each reference at the end of its chain, and refuses chains that have none.

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tidelog_types::{CollectTree, Tree};
+
 use super::compile::{Compiler, Result, evaluates_alone, keyword_as};
 use super::resources::{Draft, Value};
 use super::{Array, Criterion, Kind, LIMITS, Limit, Node, NodeId, Object, Typed};
@@ -84,7 +86,7 @@ impl<'a> Compiler<'a> {
             patterns: Vec::new(),
             additional: additional.or_else(|| self.unevaluated(schema, "unevaluatedProperties")),
             names: self.child(schema, "propertyNames"),
-            required: required.into_iter().flatten().collect(),
+            required: required.into_iter().flatten().collect_tree(),
             dependent_required: BTreeMap::new(),
             dependent_schemas: BTreeMap::new(),
         };
@@ -98,7 +100,7 @@ impl<'a> Compiler<'a> {
         for keyword in &["dependencies", "dependentRequired", "dependentSchemas"][..count] {
             for (name, value) in members(schema, keyword)? {
                 if let Some(names) = value.to_strings() {
-                    object.dependent_required.insert(name.to_string(), BTreeSet::from_iter(names));
+                    object.dependent_required.insert(name.to_string(), BTreeSet::from_items(names));
                 } else {
                     object.dependent_schemas.insert(name.to_string(), self.enqueue(value, name));
                 }

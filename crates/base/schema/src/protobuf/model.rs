@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};
 pub(super) use prost_types::field_descriptor_proto::{Label, Type};
+use tidelog_types::CollectTree;
 
 /// An index into [`Model::messages`].
 pub(super) type MessageId = usize;
@@ -96,8 +97,10 @@ impl Message {
     ) -> Self {
         let proto = message.descriptor_proto();
         let declared = proto.field.iter().filter_map(|it| message.get_field(it.number() as u32));
-        let fields: BTreeMap<_, _> =
-            declared.zip(0..).map(|(it, at)| (it.number(), Field::new(&it, at, ids))).collect();
+        let fields: BTreeMap<_, _> = declared
+            .zip(0..)
+            .map(|(it, at)| (it.number(), Field::new(&it, at, ids)))
+            .collect_tree();
         let full_name = message.full_name();
         let declared_types = (proto.nested_type.iter())
             .filter(|nested| !nested.options.as_ref().is_some_and(|options| options.map_entry()));

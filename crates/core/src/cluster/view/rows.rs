@@ -6,6 +6,7 @@ use std::sync::Arc;
 use prost::Message;
 use tidelog_metadata::{Broker, ConfigScope, ConfigSource, Machine, ScopedConfig, Topic};
 use tidelog_proto::v1;
+use tidelog_types::CollectTree;
 
 use super::{BROKERS, CLUSTER, TOPICS};
 use crate::maps::Put;
@@ -38,7 +39,7 @@ pub(super) fn changes(before: &Arc<Machine>, after: &Arc<Machine>) -> Vec<Put> {
         .flat_map(|id| [before.topic(id), after.topic(id)])
         .flatten()
         .map(|topic| topic.name.as_str())
-        .collect();
+        .collect_tree();
     for name in names {
         let row = |machine: &Machine| Some(describe_topic(machine, machine.topic_by_name(name)?));
         let new = row(after);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use tidelog_metadata::Machine;
 use tidelog_metadata::plan::Facts;
-use tidelog_types::{BrokerId, RaftGroupId, TopicId, plural};
+use tidelog_types::{BrokerId, RaftGroupId, TopicId, Tree, plural};
 use tokio::time::Instant;
 
 /// A disk gets a warning if it will be full within this time.
@@ -65,7 +65,7 @@ fn increases(
         let sharing = facts.disks.iter().find(|(_, other)| other.is_shared_with(disk));
         (*id, *sharing.map_or(id, |(other, _)| other))
     };
-    let firsts = BTreeMap::from_iter(facts.disks.iter().map(first));
+    let firsts = BTreeMap::from_items(facts.disks.iter().map(first));
     let mut all: BTreeMap<_, BTreeMap<_, Increase>> = BTreeMap::new();
     for topic in machine.live_topics() {
         let retained = machine.topic_config(topic.id).and_then(|config| config.retention_bytes);

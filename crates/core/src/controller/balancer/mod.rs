@@ -24,7 +24,7 @@ use tidelog_metadata::{
 };
 use tidelog_proto::v1::Error;
 use tidelog_raft::Role;
-use tidelog_types::{BrokerId, TopicId};
+use tidelog_types::{BrokerId, CollectTree, TopicId, Tree};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -169,7 +169,7 @@ impl Balancer {
             self.stable_since = Instant::now();
         }
         let draining = machine.brokers().filter(|broker| broker.is_draining);
-        let draining = BTreeSet::from_iter(draining.map(|broker| broker.id));
+        let draining = BTreeSet::from_items(draining.map(|broker| broker.id));
         let is_awaited = |id| !live.contains(id) && !lost.contains(id) && !draining.contains(id);
         let is_complete = !machine.brokers().any(|broker| is_awaited(&broker.id));
         let goals = policy.goals(self.stable_since.elapsed(), is_complete);
@@ -177,7 +177,7 @@ impl Balancer {
         let factor = REPLICATION_FACTOR_DEFAULT_MAX as usize;
         let mut coordinators = machine.live_partitions_of(TopicId::CONSUMER_GROUPS);
         Situation {
-            crowded: crowded.filter(|_| goals.relief).map(|(id, _)| *id).collect(),
+            crowded: crowded.filter(|_| goals.relief).map(|(id, _)| *id).collect_tree(),
             lacks_coordinators: takers.len() >= factor
                 && coordinators.any(|(_, partition)| partition.replicas.len() < factor),
             written_off: written_off::declared_lost(cluster),
@@ -222,7 +222,7 @@ impl Balancer {
         }
         let Situation { lost, written_off, goals, .. } = self.situation.clone();
         let facts = &mut survey.facts;
-        facts.lost = lost.difference(&facts.live).copied().collect();
+        facts.lost = lost.difference(&facts.live).copied().collect_tree();
         facts.written_off = written_off;
         facts.relieving.clone_from(&self.relieving);
         facts.takers.retain(|id| survey.respondents.contains(id));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tidelog_metadata::Machine;
 use tidelog_metadata::plan::Facts;
-use tidelog_types::{BrokerId, RaftGroupId};
+use tidelog_types::{BrokerId, CollectTree, RaftGroupId};
 use tokio::time::Instant;
 
 /// A copy is not gaining if its remaining bytes have reached no new minimum for this long.
@@ -73,7 +73,7 @@ impl Progress {
         let is_blocked = |((group, _), transfer): &(Target, &Transfer)| {
             transfer.is_blocked(machine.move_reason(*group).is_some_and(|it| it.is_necessary()))
         };
-        self.transfers().filter(is_blocked).map(|(target, _)| target).collect()
+        self.transfers().filter(is_blocked).map(|(target, _)| target).collect_tree()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_metadata::Command;
-use tidelog_types::{BrokerId, NodeId};
+use tidelog_types::{BrokerId, CollectTree, NodeId};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 pub(super) fn declared_lost(cluster: &Cluster) -> BTreeSet<BrokerId> {
     let (machine, out) = (cluster.machine(), cluster.node.lost());
     let is_known = |node: &&NodeId| machine.broker(node.broker).is_some_and(|b| b.node() == **node);
-    out.iter().filter(is_known).map(|node| node.broker).collect()
+    out.iter().filter(is_known).map(|node| node.broker).collect_tree()
 }
 
 /// Marks the brokers that an operator declared lost as draining, once enough other brokers can take

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tidelog_metadata::{Machine, TopicState};
 use tidelog_raft::{CommandError, Coordinator, GroupChange};
 use tidelog_state::group::{Command, Group, OffsetChange};
-use tidelog_types::{GroupName, RaftGroupId, Term, TopicId};
+use tidelog_types::{CollectTree, GroupName, RaftGroupId, Term, TopicId, Tree};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
@@ -67,7 +67,7 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
             }
         });
         let checked = join_all(checks).await;
-        duties = checked.into_iter().collect();
+        duties = checked.into_iter().collect_tree();
     }
 }
 
@@ -85,7 +85,7 @@ impl Duties {
                 let retention = Retention::new(core.config.kafka.offsets_retention.0);
                 let all =
                     coordinator.groups().into_iter().map(|(name, _)| (name, GroupChange::Members));
-                (Self { roster: Roster::default(), retention }, all.collect())
+                (Self { roster: Roster::default(), retention }, all.collect_tree())
             });
         for (name, change) in changed {
             let group = coordinator.group(name.as_str());
@@ -147,7 +147,7 @@ async fn check_groups(
     });
     store_starts(led, &starts).await;
     if propose_all(&led.coordinator, &commands).await && roster.has_followed(&machine) {
-        roster.unresolved = starts.into_iter().map(|(name, _)| name).collect();
+        roster.unresolved = starts.into_iter().map(|(name, _)| name).collect_tree();
     }
 }
 
@@ -218,9 +218,9 @@ fn delete_stale_offsets(machine: &Machine, name: &GroupName, group: &Group) -> O
     let deleted =
         |id: &TopicId| machine.topic(*id).is_none_or(|topic| topic.state == TopicState::Deleting);
     let gone = group.offsets().map(|(at, _)| *at).filter(|(topic, _)| deleted(topic));
-    let mut partitions: BTreeSet<_> = gone.collect();
+    let mut partitions: BTreeSet<_> = gone.collect_tree();
     if !partitions.is_empty() {
-        let restorable = BTreeSet::from_iter(machine.tiering().restorable());
+        let restorable = BTreeSet::from_items(machine.tiering().restorable());
         partitions.retain(|(topic, _)| !restorable.contains(topic));
     }
     (!partitions.is_empty()).then(|| Command::DeleteOffsets { group: name.clone(), partitions })

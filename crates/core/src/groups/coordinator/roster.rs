@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tidelog_metadata::{Machine, Topic, TopicState};
 use tidelog_raft::GroupChange;
 use tidelog_state::group::Group;
-use tidelog_types::{GroupName, TopicId, TopicName};
+use tidelog_types::{GroupName, TopicId, TopicName, Tree};
 
 use crate::coordinator::resolve::compile;
 
@@ -76,7 +76,7 @@ impl Roster {
         // Before the first call, no group has been resolved.
         let Some(before) = self.metadata.replace(Arc::clone(machine)) else { return };
         if !Arc::ptr_eq(before.tiering(), machine.tiering()) {
-            let restorable = BTreeSet::from_iter(machine.tiering().restorable());
+            let restorable = BTreeSet::from_items(machine.tiering().restorable());
             for id in before.tiering().restorable().filter(|id| !restorable.contains(id)) {
                 self.unresolved.extend(self.groups_of.get(&id).into_iter().flatten().cloned());
             }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tidelog_state::group::{
     AssignedTopics, ClassicGroup, ClassicMember, Group, KafkaCommand, Phase,
 };
-use tidelog_types::{ErrorCode, InstanceId, MemberId};
+use tidelog_types::{CollectTree, ErrorCode, InstanceId, MemberId};
 use tracing::info;
 
 use super::local::{LocalGroup, instance_id, known_member_id, unknown_member};
@@ -146,7 +146,7 @@ async fn sync(
             Some((MemberId::new(id).ok()?, assignment.clone()))
         };
         let assignments: Option<BTreeMap<_, _>> =
-            assigns.then(|| request.assignments.iter().filter_map(of_member).collect());
+            assigns.then(|| request.assignments.iter().filter_map(of_member).collect_tree());
         Ok((classic.generation(), assignments))
     };
     let (generation, assignments) = group.check(check).await?;
@@ -215,7 +215,7 @@ async fn leave(
     group.linearize().await?;
     let found: Vec<_> = group
         .read(|known| members.iter().map(|member| find_leaving(group, known, *member)).collect());
-    let ids: BTreeSet<_> = found.iter().flatten().flatten().cloned().collect();
+    let ids: BTreeSet<_> = found.iter().flatten().flatten().cloned().collect_tree();
     if !ids.is_empty() {
         remove(group, &ids).await?;
     }

@@ -17,7 +17,7 @@ use tidelog_state::group::{
     Assignor, CLIENT_ID_BYTES_MAX, Command, Group, Join, KafkaCommand, Member, Subscription,
     TIMEOUT_MAX, TIMEOUT_MIN,
 };
-use tidelog_types::{ErrorCode, MemberId, PartitionId, TopicId, TopicName};
+use tidelog_types::{CollectTree, ErrorCode, MemberId, PartitionId, TopicId, TopicName};
 use tracing::info;
 
 use super::local::{LocalGroup, instance_id};
@@ -244,7 +244,8 @@ fn updated_settings(
     join.rebalance_timeout = request.rebalance_timeout.map_or(join.rebalance_timeout, clamp);
     if let Some(topics) = request.topics {
         // As in Kafka, an invalid name is just a topic that does not exist.
-        join.subscription.topics = topics.iter().filter_map(|it| TopicName::new(it).ok()).collect();
+        join.subscription.topics =
+            topics.iter().filter_map(|it| TopicName::new(it).ok()).collect_tree();
     }
     if let Some(pattern) = request.pattern {
         check_pattern(pattern)?;
@@ -338,7 +339,7 @@ fn with_delivery<T>(
         let member = member.ok_or_else(|| no_member(&group.name, id, known))?;
         // After a coordinator failover, it is unknown what the previous leader sent to the
         // consumer. Assume that the consumer may be processing any of its partitions.
-        let after_failover = || Delivery::new(member.holdings.keys().copied().collect());
+        let after_failover = || Delivery::new(member.holdings.keys().copied().collect_tree());
         let key = (group.name.clone(), id.clone());
         Ok(group
             .memory(|it| access(member, it.deliveries.entry(key).or_insert_with(after_failover))))
@@ -348,5 +349,10 @@ fn with_delivery<T>(
 /// Returns the member's partitions that are being revoked, or, if `revoking` is false, those that
 /// are not.
 fn partitions(member: &Member, revoking: bool) -> Partitions {
-    member.holdings.iter().filter(|(_, it)| it.revoking == revoking).map(|(at, _)| *at).collect()
+    member
+        .holdings
+        .iter()
+        .filter(|(_, it)| it.revoking == revoking)
+        .map(|(at, _)| *at)
+        .collect_tree()
 }

@@ -7,15 +7,16 @@ use tidelog_state::group::consumer_protocol::{
     PROTOCOL_TYPE, write_assignment, write_subscription,
 };
 use tidelog_state::group::{ClassicGroup, ClassicMember, Command, Group, Member, Phase, State};
-use tidelog_types::{ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{
+    CollectTree, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId,
+};
 use tracing::info;
 
 use super::Response;
 use super::consumer::wire_epoch;
 use super::local::LocalGroup;
 use crate::auth::{Operation, Resource};
-use crate::coordinator::coordinators;
-use crate::coordinator::live_leader;
+use crate::coordinator::{coordinators, live_leader};
 use crate::groups::group_not_found;
 use crate::security::audit::changes::Change;
 use crate::{Error, Session};
@@ -152,7 +153,7 @@ impl Session {
         let group = LocalGroup::open(self, Operation::Describe, group)?;
         Ok(group.read(|known| {
             let consumers = known.into_iter().flat_map(Group::classic_consumers);
-            consumers.map(|(id, _)| id.to_string()).collect()
+            consumers.map(|(id, _)| id.to_string()).collect_tree()
         }))
     }
 

@@ -9,8 +9,8 @@ use tidelog_proto::v1::{
     CreateUserRequest, CreateUserResponse, DeleteUserRequest, DeleteUserResponse, ListUsersRequest,
     ListUsersResponse, ScramCredential, SetPasswordRequest, SetPasswordResponse, User,
 };
-use tidelog_types::ErrorCode;
 use tidelog_types::user::{QuotaKey, ScramMechanism, ScramVerifier};
+use tidelog_types::{CollectTree, ErrorCode};
 
 use crate::auth::Operation;
 use crate::cluster::rejected;
@@ -153,7 +153,7 @@ fn password_changes(
     let (user, add) = (tables.user(name), SecurityChange::AddUser(name.to_owned()));
     add.validate().map_err(rejected)?;
     let mut mechanisms: BTreeSet<_> =
-        user.iter().flat_map(|it| it.verifiers()).map(|it| it.mechanism).collect();
+        user.iter().flat_map(|it| it.verifiers()).map(|it| it.mechanism).collect_tree();
     let mut changes = Vec::from_iter(user.is_none().then_some(add));
     for change in requested {
         changes.push(match change {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use tidelog_core::Error;
 use tidelog_metadata::{ConfigScope, MirrorChange, MirrorSettings, Section};
 use tidelog_proto::v1::RejoinedTopic;
-use tidelog_types::TopicId;
 use tidelog_types::inventory::{Kind, Path};
+use tidelog_types::{TopicId, Tree};
 use tracing::info;
 
 use super::divergence::{Pair, Verdict};
@@ -95,7 +95,7 @@ impl Adoption {
     fn keep_configs(&mut self, link: &Link, id: TopicId, topic: &str) {
         let configs =
             link.cluster.machine().scoped_configs(ConfigScope::Topic(id)).unwrap_or_default();
-        let own = BTreeMap::from_iter(configs.into_iter().filter_map(|config| {
+        let own = BTreeMap::from_items(configs.into_iter().filter_map(|config| {
             match config.spec.name() {
                 name if self.settings.has_own_retention && is_retention(name) => {
                     Some((name, config.value()))

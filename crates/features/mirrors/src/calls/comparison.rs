@@ -10,8 +10,8 @@ use tidelog_core::Error;
 use tidelog_core::partition::{LogReader, is_visible, wait_until_readable};
 use tidelog_proto::v1::{OneSidedKey, VerifyMirrorRequest, VerifyMirrorResponse};
 use tidelog_raft::Partition;
-use tidelog_types::Offset;
 use tidelog_types::transaction::Isolation;
+use tidelog_types::{CollectTree, Offset};
 use tokio::time::sleep;
 
 use crate::link::Link;
@@ -59,7 +59,7 @@ impl<'a> Comparison<'a> {
                 .iter()
                 .take(UNEXPLAINED_MAX)
                 .map(|key| (key.key_hash, key.offset))
-                .collect(),
+                .collect_tree(),
             result: VerifyMirrorResponse::default(),
         })
     }

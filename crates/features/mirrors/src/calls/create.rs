@@ -11,7 +11,7 @@ use tidelog_core::{Error, Session, invalid};
 use tidelog_metadata::{MirrorChange, MirrorSettings};
 use tidelog_proto::v1::{CreateMirrorRequest, CreateMirrorResponse, RejoinedTopic};
 use tidelog_types::inventory::Kind;
-use tidelog_types::{ErrorCode, plural};
+use tidelog_types::{ErrorCode, Tree, plural};
 use tracing::info;
 
 use super::adoption::Adoption;
@@ -115,7 +115,7 @@ async fn start(
     response.topics = copied_topics(&selection, &adoption, request.recopy);
     let partitions = response.topics.iter().map(|name| layout.topics[name].partitions.len() as u32);
     response.partitions = partitions.sum();
-    let judged = BTreeSet::from_iter(adoption.topics.iter().map(|topic| topic.name.as_str()));
+    let judged = BTreeSet::from_items(adoption.topics.iter().map(|topic| topic.name.as_str()));
     let is_judged = |omission: &Omission| {
         omission.topic_left_behind().is_some_and(|name| judged.contains(name))
     };
@@ -129,7 +129,7 @@ async fn start(
 
 /// The names of the topics that the mirror will copy, in order.
 fn copied_topics(selection: &Selection, adoption: &Adoption, recopies: bool) -> Vec<String> {
-    let mut names = BTreeSet::from_iter(selection.planned.iter().map(|topic| &topic.name));
+    let mut names = BTreeSet::from_items(selection.planned.iter().map(|topic| &topic.name));
     for topic in &adoption.topics {
         if recopies || topic.refusal.is_empty() {
             names.insert(&topic.name);
@@ -211,7 +211,7 @@ async fn preview(
     let copied = security::users(link).await?.unwrap_or_default();
     let machine = link.cluster.machine();
     let named =
-        BTreeSet::from_iter(acls.iter().filter_map(|acl| acl.principal.strip_prefix("User:")));
+        BTreeSet::from_items(acls.iter().filter_map(|acl| acl.principal.strip_prefix("User:")));
     let is_missing =
         |name: &&str| *name != "*" && machine.security().user(name).or(copied.user(name)).is_none();
     preview.users_to_create = named.into_iter().filter(is_missing).map(str::to_owned).collect();

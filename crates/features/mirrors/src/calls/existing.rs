@@ -10,7 +10,7 @@ use tidelog_core::Error;
 use tidelog_metadata::{Command, MirrorChange, TopicMode};
 use tidelog_proto::v1::{ExportToMirrorRequest, MirrorPartition, MirrorTopic, OffsetRange};
 use tidelog_state::partition::WriteMode;
-use tidelog_types::{ErrorCode, TopicId};
+use tidelog_types::{ErrorCode, TopicId, Tree};
 
 use super::adoption::Adoption;
 use super::divergence::{Pair, Verdict, another_history, compare};
@@ -135,7 +135,7 @@ async fn originals(
         let request = ExportToMirrorRequest { status_of: names.clone(), ..Default::default() };
         statuses = link.export(request).await?.statuses;
     }
-    let statuses = BTreeMap::from_iter(statuses.iter().map(|topic| (&topic.name, topic)));
+    let statuses = BTreeMap::from_items(statuses.iter().map(|topic| (&topic.name, topic)));
     let mut originals = BTreeMap::new();
     for (name, starts) in link.bounds(layout, names, Bound::LogStart).await {
         let topic_id = TopicId(layout.topics[&name].topic_id.0).to_string();

@@ -8,9 +8,10 @@ use tidelog_core::features::Internals;
 use tidelog_core::{Core, Error, limits};
 use tidelog_proto::v1::commit_offsets_result::Result as Committed;
 use tidelog_proto::v1::{self, MirrorPartition, MirrorTopic, OffsetCommit};
+use tidelog_types::Tree;
 
 pub(super) async fn move_groups(core: &Arc<Core>, topics: &[MirrorTopic]) -> Result<(), Error> {
-    let topics = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.name, topic)));
+    let topics = BTreeMap::from_items(topics.iter().map(|topic| (&topic.name, topic)));
     let session = core.own_session();
     let groups = session.list_groups(v1::ListGroupsRequest {}).await?.groups;
     for v1::GroupListing { group_id, .. } in groups.into_iter().filter(|group| group.members == 0) {

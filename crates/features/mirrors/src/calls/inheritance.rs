@@ -10,6 +10,7 @@ use tidelog_metadata::{
     Ledger, MirrorChange, MirrorSettings, Section, SecurityChange, SecurityTables,
 };
 use tidelog_proto::v1::{self, ExportToMirrorRequest};
+use tidelog_types::Tree;
 
 use crate::ledger;
 use crate::link::{Link, find};
@@ -100,8 +101,8 @@ impl Inheritance {
     fn split(&self, link: &Link) -> (Vec<SecurityChange>, Vec<SecurityChange>) {
         let machine = link.cluster.machine();
         let local = machine.security();
-        let acls = BTreeSet::from_iter(local.acls().iter());
-        let quotas = BTreeSet::from_iter(local.quotas());
+        let acls = BTreeSet::from_items(local.acls().iter());
+        let quotas = BTreeSet::from_items(local.quotas());
         self.security.iter().cloned().partition(|change| match change {
             SecurityChange::AddUser(name) => local.user(name).is_some(),
             SecurityChange::AddToken(token) => local.token(token.id) == Some(token),

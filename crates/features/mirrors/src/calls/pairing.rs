@@ -6,7 +6,7 @@ use tidelog_core::Error;
 use tidelog_metadata::MirrorSettings;
 use tidelog_proto::v1::{self, MirrorTopic, RejoinMirrorRequest};
 use tidelog_state::partition::WriteMode;
-use tidelog_types::{AUDIT_TOPIC, TopicId};
+use tidelog_types::{AUDIT_TOPIC, TopicId, Tree};
 
 use super::settings_from_proto;
 use crate::link::{Link, find};
@@ -53,7 +53,7 @@ impl<'a> Pairing<'a> {
         };
         let mut pairing =
             Self { mirrors: all.iter().filter(is_relevant).collect(), ..Self::default() };
-        let copies = BTreeMap::from_iter(
+        let copies = BTreeMap::from_items(
             all.iter().flat_map(|mirror| &mirror.topics).map(|copy| (copy.name.as_str(), copy)),
         );
         let patterns = pairing

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidelog_core::cluster::Cluster;
 use tidelog_core::partition::{Need, Serving, serving};
 use tidelog_core::{Core, Error, limits};
-use tidelog_types::{PartitionId, RaftGroupId, Term};
+use tidelog_types::{PartitionId, RaftGroupId, Term, Tree};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -233,7 +233,7 @@ impl Copier {
         }
         let is_suspect = std::mem::take(&mut self.is_view_suspect);
         let machine = self.cluster.machine();
-        let topics = BTreeSet::from_iter(self.owned.iter().map(|group| group.topic));
+        let topics = BTreeSet::from_items(self.owned.iter().map(|group| group.topic));
         let topics =
             topics.into_iter().filter_map(|id| Some(machine.topic(id)?.name.to_string())).collect();
         let core = Arc::clone(&self.core);

@@ -8,6 +8,7 @@ use tidelog_core::{Core, Error};
 use tidelog_kafka_wire::Uuid;
 use tidelog_kafka_wire::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
 use tidelog_kafka_wire::messages::{MetadataRequest, MetadataResponse};
+use tidelog_types::CollectTree;
 use tidelog_types::sync::MutexExt;
 
 use super::{Source, check, failed, one_line};
@@ -121,8 +122,8 @@ impl Layout {
         Ok(Self {
             cluster_id: one_line(response.cluster_id.unwrap_or_default()),
             contact: contact.to_owned(),
-            brokers: brokers.collect(),
-            topics: topics.collect(),
+            brokers: brokers.collect_tree(),
+            topics: topics.collect_tree(),
         })
     }
 

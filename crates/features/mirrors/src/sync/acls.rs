@@ -10,6 +10,7 @@ use tidelog_types::acl::{
     ANY_USER, Acl, AclOperation, PatternType, Permission, ResourceType, WILDCARD,
 };
 use tidelog_types::inventory::Kind;
+use tidelog_types::{CollectTree, Tree};
 
 use super::Run;
 use crate::source::{Layout, check};
@@ -122,7 +123,7 @@ pub(super) fn spare_promoted(
         wanted.extend(narrow(&fence, &copies));
     }
     let mut kept = Vec::from_iter(removed.iter().flat_map(|acl| narrow(acl, &promoted)));
-    let moved = BTreeSet::from_iter(
+    let moved = BTreeSet::from_items(
         kept.iter().filter(|acl| is_grant(acl)).map(|acl| acl.principal.clone()),
     );
     let accompanies = |acl: &&Acl| {
@@ -161,7 +162,7 @@ fn topics_in(run: &Run<'_>, layout: &Layout, wanted: WriteMode) -> BTreeSet<Stri
         (mode.mirror == run.link.name || mode.source_id != 0 && is_same)
             .then(|| topic.name.to_string())
     });
-    names.collect()
+    names.collect_tree()
 }
 
 /// One literal rule for each of `topics` that `acl` covers.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tidelog_core::Error;
 use tidelog_proto::v1::MirrorTopic;
-use tidelog_types::Offset;
+use tidelog_types::{CollectTree, Offset};
 use tokio::time::sleep;
 
 use super::selection::Selection;
@@ -50,7 +50,7 @@ impl Horizon {
         let horizon = Self(
             ends.into_iter()
                 .map(|(name, ends)| (name, ends.into_iter().map(Result::ok).collect()))
-                .collect(),
+                .collect_tree(),
         );
         let mut found = logs(link, &layout).await;
         for wait in WAITS {
@@ -69,7 +69,7 @@ impl Horizon {
                 .iter()
                 .filter(|(name, _)| matters(name))
                 .map(|(name, ends)| (name.clone(), ends.clone()))
-                .collect(),
+                .collect_tree(),
         )
     }
 
@@ -113,7 +113,7 @@ pub(super) async fn logs(link: &Link, layout: &Layout) -> Logs {
             topic.partitions.iter().map(|partition| partition.log.map(Range::from)).collect(),
         )
     };
-    topics.into_iter().filter(is_same).map(logs).collect()
+    topics.into_iter().filter(is_same).map(logs).collect_tree()
 }
 
 #[cfg(test)]

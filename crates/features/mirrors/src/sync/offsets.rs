@@ -7,6 +7,7 @@ use tidelog_core::Error;
 use tidelog_core::features::Internals;
 use tidelog_metadata::Section;
 use tidelog_proto::v1::{CopiedOffset, FetchOffsetsRequest};
+use tidelog_types::Tree;
 use tidelog_types::inventory::Kind;
 
 use super::commits::{OFFSETS_PER_COMMAND, send};
@@ -75,7 +76,7 @@ async fn store(run: &Run<'_>, id: &str, source: &Offsets, logs: &Logs) -> Result
 async fn ask_if_unplaced(run: &Run<'_>, id: &str, source: &Offsets) -> Result<(), Error> {
     let request = FetchOffsetsRequest { group_id: id.to_owned(), partitions: Vec::new() };
     let own = run.link.core.own_session().fetch_offsets(request).await?.offsets;
-    let own = BTreeSet::from_iter(own.iter().map(|offset| (&offset.topic, offset.partition)));
+    let own = BTreeSet::from_items(own.iter().map(|offset| (&offset.topic, offset.partition)));
     for (topic, offsets) in source {
         if offsets.keys().any(|partition| !own.contains(&(topic, *partition))) {
             run.about(Kind::GroupOffsets).of_topic(topic).ask(

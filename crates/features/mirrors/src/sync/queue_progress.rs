@@ -15,8 +15,8 @@ use tidelog_queues::calls::native::name_to_proto;
 use tidelog_queues::calls::{backup, mirrored};
 use tidelog_queues::reach::dead_letter_topics;
 use tidelog_queues::{DeadLetterTarget, QueueId};
-use tidelog_types::Offset;
 use tidelog_types::inventory::Kind;
+use tidelog_types::{CollectTree, Offset};
 
 use super::horizon::{Horizon, Logs};
 use super::{Pass, Run};
@@ -60,7 +60,7 @@ pub(super) async fn copy(
         machine.topic_by_name(name).is_none_or(|topic| targets.contains(&topic.id))
     };
     let awaits_output = run.pass != Pass::Final;
-    let all_targets = changed.iter().flat_map(|(.., targets)| targets).copied().collect();
+    let all_targets = changed.iter().flat_map(|(.., targets)| targets).copied().collect_tree();
     let (horizon, logs) =
         Horizon::read(run.link, &|name| awaits_output || is_among(&all_targets, name))
             .boxed()

@@ -15,8 +15,8 @@ use tidelog_queues::calls::mirrored::{Definition, Topology};
 use tidelog_queues::calls::native::name_of;
 use tidelog_queues::rights::named_queue;
 use tidelog_queues::{Queue, QueueId};
-use tidelog_types::FeatureLevel;
 use tidelog_types::inventory::Kind;
+use tidelog_types::{FeatureLevel, Tree};
 
 use super::horizon::{self, Logs};
 use super::selection::TopicFilter;
@@ -54,7 +54,7 @@ pub(super) async fn copy(
             .map(|queue| async move { Some((define(run, queue).await?, queue)) }.boxed()),
     );
     let defined: Vec<_> = stream::iter(steps).buffered(CONCURRENCY).collect().await;
-    let copies = BTreeMap::from_iter(defined.into_iter().flatten());
+    let copies = BTreeMap::from_items(defined.into_iter().flatten());
     report_missing_targets(run, &source)?;
     mark_used_topics(run, &source).await;
     share_groups::configure(run, &source.share_groups).await?;
@@ -128,7 +128,7 @@ async fn follow_deletions(run: &Run<'_>, source: &SourceQueues, logs: &Logs) -> 
         .iter()
         .filter(|(_, topic)| logs.contains_key(*topic))
         .map(|(name, _)| name);
-    let listed = BTreeSet::from_iter(
+    let listed = BTreeSet::from_items(
         source
             .queues
             .iter()

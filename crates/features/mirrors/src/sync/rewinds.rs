@@ -13,6 +13,7 @@ use tidelog_core::features::Internals;
 use tidelog_core::{Core, Error, groups};
 use tidelog_metadata::{Ledger, Section};
 use tidelog_proto::v1::{CopiedOffset, CopyOffsetsRequest, MirrorTopic};
+use tidelog_types::Tree;
 use tokio::time::Instant;
 
 use super::horizon::{Horizon, Logs};
@@ -85,7 +86,7 @@ fn advanced(ledger: &Ledger, safe: &Groups) -> Entries {
         for (topic, offsets) in
             topics.iter().filter(|(topic, _)| ledger.has(Section::Rewinds, &key(topic, id)))
         {
-            let offsets = BTreeMap::from_iter(
+            let offsets = BTreeMap::from_items(
                 offsets.iter().map(|(partition, (offset, _))| (partition, offset)),
             );
             entries.push((key(topic, id), Some(ledger::to_json(&offsets))));
@@ -137,7 +138,7 @@ pub async fn rewind(
     topics: &[MirrorTopic],
     validate_only: bool,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let topics = BTreeMap::from_iter(topics.iter().map(|topic| (&topic.name, topic)));
+    let topics = BTreeMap::from_items(topics.iter().map(|topic| (&topic.name, topic)));
     let mut ahead = BTreeMap::new();
     for (id, safe) in safe {
         let of_topics =

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use futures_util::future::BoxFuture;
 use tidelog_core::Error;
 use tidelog_metadata::{Ledger, Section};
+use tidelog_types::Tree;
 use tidelog_types::inventory::Kind;
 use tidelog_types::sync::MutexExt;
 
@@ -129,7 +130,7 @@ impl<'a> Run<'a> {
         let entry = |omission: &Omission| {
             (format!("{prefix}{}", omission.text()), Some(ledger::to_json(omission)))
         };
-        let listed = BTreeMap::from_iter(self.found().iter().map(entry));
+        let listed = BTreeMap::from_items(self.found().iter().map(entry));
         let stale = ledger::removed(&self.ledger, Section::LeftOut, |key| {
             key.starts_with(&prefix) && !listed.contains_key(key)
         });

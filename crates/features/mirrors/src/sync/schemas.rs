@@ -15,6 +15,7 @@ use tidelog_metadata::{
 };
 use tidelog_types::inventory::Kind;
 use tidelog_types::schema::SchemaId;
+use tidelog_types::{CollectTree, Tree};
 
 use super::subjects::{self, Version, Versions};
 use super::{Pass, Run, uncopied_schemas};
@@ -77,7 +78,8 @@ pub(super) async fn copy(run: &Run<'_>, verified: &mut Memory) -> Result<(), Err
     run.record(Section::SchemaVersions, [ledger::added(copied), stale].concat()).await?;
     follow_deletions(run, &versions).await;
     note_own_versions(run, &source);
-    copy_all_settings(run, &mut registry, source.into_keys().chain(unversioned).collect()).await
+    copy_all_settings(run, &mut registry, source.into_keys().chain(unversioned).collect_tree())
+        .await
 }
 
 /// Reports the versions that were added here to a subject of the source.
@@ -219,7 +221,7 @@ async fn follow_deletions(run: &Run<'_>, source: &BTreeMap<Key<'_>, &Version>) {
     if super::failure(&run.found(), &[]).is_some() {
         return;
     }
-    let mut deleted = BTreeSet::from_iter(copied_keys(run).chain(source.keys().copied()));
+    let mut deleted = BTreeSet::from_items(copied_keys(run).chain(source.keys().copied()));
     deleted.retain(|key| {
         key.is_live(run.link) && source.get(key).is_none_or(|version| version.is_deleted)
     });

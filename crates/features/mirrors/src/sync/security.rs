@@ -14,6 +14,7 @@ use tidelog_metadata::{MirrorChange, SecurityChange, SecurityTables, Token, User
 use tidelog_proto::v1::ExportToMirrorRequest;
 use tidelog_types::acl::Acl;
 use tidelog_types::inventory::Kind;
+use tidelog_types::{CollectTree, Tree};
 use tracing::info;
 
 use super::acls::{self, is_grant};
@@ -114,15 +115,15 @@ impl Local<'_> {
         mut wanted: BTreeSet<Acl>,
         users: Option<&SecurityTables>,
     ) -> Vec<SecurityChange> {
-        let all = BTreeSet::from_iter(self.all.acls().iter());
-        let base = BTreeSet::from_iter(self.bases.iter().flat_map(|base| base.acls().iter()));
+        let all = BTreeSet::from_items(self.all.acls().iter());
+        let base = BTreeSet::from_items(self.bases.iter().flat_map(|base| base.acls().iter()));
         let is_of_deleted_user = |acl: &Acl| {
             acl.principal.strip_prefix("User:").zip(users).is_some_and(|(name, source)| {
                 self.copied.user(name).is_some() && source.user(name).is_none()
             })
         };
         let held =
-            base.intersection(&all).copied().filter(|acl| !is_of_deleted_user(acl)).collect();
+            base.intersection(&all).copied().filter(|acl| !is_of_deleted_user(acl)).collect_tree();
         acls::spare_promoted(self.run, layout, &held, &mut wanted);
         acls::note_own(
             self.run,
@@ -150,7 +151,7 @@ impl Local<'_> {
         let revoked = self.copied.tokens().filter(|token| source.token(token.id).is_none());
         changes.extend(revoked.map(|token| SecurityChange::DeleteToken(token.id)));
         let shared = source.tokens().filter(|token| self.all.token(token.id) == Some(token));
-        let with_shared_token = BTreeSet::from_iter(shared.map(|token| token.user.as_str()));
+        let with_shared_token = BTreeSet::from_items(shared.map(|token| token.user.as_str()));
         let mut followed = BTreeSet::new();
         for (name, user) in source.users() {
             let local = self.all.user(name);
@@ -206,7 +207,7 @@ impl Local<'_> {
     /// A quota that was set in this cluster stays.
     fn quota_changes(&self, source: &SecurityTables) -> Vec<SecurityChange> {
         let [source, all, copied] = [source, self.all, self.copied].map(|tables| {
-            BTreeMap::from_iter(tables.quotas().map(|(key, user, value)| ((key, user), value)))
+            BTreeMap::from_items(tables.quotas().map(|(key, user, value)| ((key, user), value)))
         });
         for (at @ (key, user), value) in &source {
             if ![Some(value), copied.get(at)].contains(&all.get(at)) {
@@ -216,7 +217,7 @@ impl Local<'_> {
                 ));
             }
         }
-        let keys = BTreeSet::from_iter(source.keys().chain(copied.keys())).into_iter();
+        let keys = BTreeSet::from_items(source.keys().chain(copied.keys())).into_iter();
         let changed = keys.filter(|key| {
             source.get(key) != copied.get(key)
                 && [copied.get(key), source.get(key)].contains(&all.get(key))

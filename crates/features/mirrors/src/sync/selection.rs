@@ -6,7 +6,7 @@ use tidelog_core::Error;
 use tidelog_metadata::{Machine, MirrorSettings, Section};
 use tidelog_proto::v1::{ExportToMirrorResponse, ExportedMode};
 use tidelog_types::inventory::Kind;
-use tidelog_types::{AUDIT_TOPIC, Offset, TopicId, TopicName};
+use tidelog_types::{AUDIT_TOPIC, CollectTree, Offset, TopicId, TopicName, Tree};
 
 use super::{Run, pattern};
 use crate::source::Layout;
@@ -53,7 +53,7 @@ impl Selection {
             exported = link.export(Default::default()).await?;
         }
         let modes = exported.modes.drain(..).map(|mode| (mode.topic.clone(), mode));
-        let mut selection = Self { modes: modes.collect(), ..Self::default() };
+        let mut selection = Self { modes: modes.collect_tree(), ..Self::default() };
         selection.add_originals(run, layout, &filter, &exported);
         selection.add_own_topics(run, layout, &filter, &exported);
         if !layout.topics.keys().any(|name| filter.is_match(name)) {
@@ -93,7 +93,7 @@ impl Selection {
         let link = run.link;
         let machine = link.cluster.machine();
         let mirror = machine.mirrors().all().get(&link.name);
-        let temporary = BTreeSet::from_iter(&exported.temporary_topics);
+        let temporary = BTreeSet::from_items(&exported.temporary_topics);
         for (name, topic) in layout.topics.iter().filter(|(_, topic)| !topic.partitions.is_empty())
         {
             let local = machine.topic_by_name(name).map(|local| local.id);

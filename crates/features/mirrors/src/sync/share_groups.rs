@@ -16,6 +16,7 @@ use tidelog_queues::QualifiedName;
 use tidelog_queues::calls::mirrored::{Definition, ShareConfigs, Topology};
 use tidelog_queues::calls::share_groups::CONFIG_DEFAULTS;
 use tidelog_types::inventory::Kind;
+use tidelog_types::{CollectTree, Tree};
 
 use super::configs::{self, Resource};
 use super::{Pass, Run, pattern, source_groups};
@@ -72,7 +73,7 @@ pub(super) async fn read(run: &Run<'_>, layout: &Layout) -> Result<SourceQueues,
             )),
         }
     }
-    source.unread = unread.into_iter().map(|queue| queue.name.clone()).collect();
+    source.unread = unread.into_iter().map(|queue| queue.name.clone()).collect_tree();
     Ok(source)
 }
 
@@ -91,7 +92,7 @@ async fn starts(run: &Run<'_>, coordinator: &str, id: &str) -> Result<Starts, Er
     let copies = group.topics.into_iter().filter(|topic| {
         machine.topic_by_name(&topic.topic_name).is_some_and(|local| run.link.copies(local.id))
     });
-    let starts = Starts::from_iter(copies.map(|topic| (topic.topic_name, topic.partitions)));
+    let starts = Starts::from_items(copies.map(|topic| (topic.topic_name, topic.partitions)));
     starts.values().flatten().try_for_each(|partition| check(partition.error_code))?;
     Ok(starts)
 }
@@ -114,7 +115,7 @@ async fn add(
                 .filter(|(name, value)| {
                     CONFIG_DEFAULTS.iter().any(|(known, default)| known == name && default != value)
                 })
-                .collect()
+                .collect_tree()
         }
         None => {
             run.about(Kind::Queues).note(format_args!("the configs of share group {id} are not copied, because the source denies DescribeConfigs"));
@@ -138,7 +139,7 @@ async fn add(
             id: 0,
             topic,
             definition,
-            checkpoints: checkpoints.collect(),
+            checkpoints: checkpoints.collect_tree(),
         });
     }
     source.share_groups.insert(id.to_owned(), configs);
@@ -153,7 +154,7 @@ pub(super) fn select(
 ) -> Result<BTreeMap<String, ShareConfigs>, Error> {
     let pattern = pattern("groups", &run.link.settings.groups)?;
     let with_queue =
-        BTreeSet::from_iter(queues.iter().map(|queue| queue.definition.queue.group.as_str()));
+        BTreeSet::from_items(queues.iter().map(|queue| queue.definition.queue.group.as_str()));
     let ids = topology
         .share_groups
         .keys()
@@ -162,7 +163,7 @@ pub(super) fn select(
     let ids = ids.chain(run.ledger.section(Section::ShareGroups).map(|(id, _)| id));
     Ok(ids
         .map(|id| (id.to_owned(), topology.share_groups.get(id).cloned().unwrap_or_default()))
-        .collect())
+        .collect_tree())
 }
 
 pub(super) async fn configure(

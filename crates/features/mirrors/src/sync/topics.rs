@@ -9,8 +9,8 @@ use tidelog_core::security::audit::changes::Change;
 use tidelog_kafka_wire::code;
 use tidelog_metadata::{Command, ConfigChange, ConfigScope, MirrorChange, ScopedConfig, Section};
 use tidelog_proto::v1::{MirrorPartition, MirrorTopic};
-use tidelog_types::TopicId;
 use tidelog_types::inventory::Kind;
+use tidelog_types::{TopicId, Tree};
 use tracing::info;
 
 use super::configs::{self, Resource, differences, is_retention, may_remove_more};
@@ -167,7 +167,7 @@ async fn release_own_records(run: &Run<'_>) -> Result<(), Error> {
         !run.is_accepted(&format!("history:{}", topic.name))
             && topic.partitions.iter().zip(ends.unwrap_or_default()).any(has_any)
     });
-    let kept = BTreeSet::from_iter(topics.into_iter().map(|topic| topic.topic_id));
+    let kept = BTreeSet::from_items(topics.into_iter().map(|topic| topic.topic_id));
     run.record(
         Section::OwnRecords,
         ledger::removed(&run.ledger, Section::OwnRecords, |id| !kept.contains(id)),

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use tidelog_core::Error;
 use tidelog_metadata::Section;
-use tidelog_types::plural;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{Tree, plural};
 
 use super::selection::Selection;
 use super::{Job, Run};
@@ -27,7 +27,7 @@ pub(super) async fn copy(run: &Run<'_>, selection: &Selection) -> Result<(), Err
             first.name
         )
     });
-    let ids = BTreeSet::from_iter(read_only.iter().map(|(topic, _)| topic.id.to_string()));
+    let ids = BTreeSet::from_items(read_only.iter().map(|(topic, _)| topic.id.to_string()));
     let stale = ledger::removed(&run.ledger, Section::ReadOnly, |id| !ids.contains(id));
     run.record(Section::ReadOnly, [stale, ledger::added(ids)].concat()).await
 }

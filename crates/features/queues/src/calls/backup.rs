@@ -13,7 +13,7 @@ use tidelog_metadata::{AWAITED_QUEUES_MAX, Machine, QueueChange, QueueTables};
 use tidelog_proto::v1;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_state::queue::{Delegator, ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
-use tidelog_types::ErrorCode;
+use tidelog_types::{CollectTree, ErrorCode};
 
 use super::native::{name_of, open};
 use super::route_users::may_see_user;
@@ -40,7 +40,8 @@ pub async fn export(
         .map_err(|err| Error::new(ErrorCode::UnknownServerError, err.to_string()))?;
     let machine = session.core.cluster()?.machine();
     let all = machine.queues().exchanges_in(&queue.name.namespace);
-    let mut exchanges = exchanges_of(queue, &all.map(|(name, it)| (&*name.name, &**it)).collect());
+    let mut exchanges =
+        exchanges_of(queue, &all.map(|(name, it)| (&*name.name, &**it)).collect_tree());
     let count = exchanges.len();
     exchanges.retain(|exchange| {
         let resource = exchange_resource(&queue.name.sibling(&exchange.name));

@@ -11,7 +11,7 @@ use tidelog_metadata::Machine;
 use tidelog_proto::v1::QueueCheckpoint;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_state::queue::{Delegator, SHARE_NAMESPACE_PREFIX};
-use tidelog_types::{Timestamp, TopicId};
+use tidelog_types::{CollectTree, Timestamp, TopicId};
 
 use super::backup::{check_checkpoint, new_queue};
 use super::saved::{SavedExchange, SavedQueue};
@@ -103,7 +103,7 @@ impl Declared {
         Self {
             name: QualifiedName::new(namespace, &saved.name),
             exchange: saved.without_bindings(),
-            bindings: saved.bindings(queue).into_iter().collect(),
+            bindings: saved.bindings(queue).into_iter().collect_tree(),
         }
     }
 }
@@ -127,7 +127,7 @@ impl Topology {
         };
         let exchanges = tables.exchanges_from(QualifiedName::default()).filter(|(name, _)| is_visible(name)).map(|(name, exchange)| {
             let onward = exchange.bindings.iter().filter(|binding| matches!(&binding.destination, Destination::Exchange(next) if is_visible(&name.sibling(next))));
-            Exported { namespace: name.namespace.to_string(), exchange: SavedExchange::of(&name.name, exchange, onward), queues: exchange.bindings.iter().filter_map(queue).collect() }
+            Exported { namespace: name.namespace.to_string(), exchange: SavedExchange::of(&name.name, exchange, onward), queues: exchange.bindings.iter().filter_map(queue).collect_tree() }
         });
         let groups = tables
             .configured_share_groups()
@@ -138,7 +138,7 @@ impl Topology {
                 .filter_map(|group| {
                     Some((group.to_string(), tables.share_group_configs(group.as_str())?.clone()))
                 })
-                .collect(),
+                .collect_tree(),
             used_topics: machine.used_topics().filter_map(topic).collect(),
         }
     }

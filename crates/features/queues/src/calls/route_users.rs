@@ -13,7 +13,7 @@ use tidelog_core::{Error, Session, invalid};
 use tidelog_metadata::{Machine, QueueChange, RouteId, RouteRef};
 use tidelog_proto::v1::{self, RouteKind};
 use tidelog_state::queue::Delegator;
-use tidelog_types::ErrorCode;
+use tidelog_types::{ErrorCode, Tree};
 
 use super::Queues;
 use super::maker::Maker;
@@ -99,7 +99,7 @@ fn page(
 ) -> Vec<v1::RouteDescription> {
     let rights = Rights::of(&session.core, machine);
     let hosts = machine.security().acls().iter().filter_map(|acl| acl.host.parse::<IpAddr>().ok());
-    let hosts = BTreeSet::from_iter(hosts.map(|host| host.to_canonical()));
+    let hosts = BTreeSet::from_items(hosts.map(|host| host.to_canonical()));
     let listed = machine.queues().routes(after).filter_map(|route| {
         let source = Ends::of(machine, route)?.source;
         session.may_describe(Resource::Topic(&source)).then_some(())?;

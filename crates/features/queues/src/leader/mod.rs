@@ -4,21 +4,16 @@
 //! |---|---|
 //! | `dispatcher` | the task of one partition, which runs rounds and commits them |
 //! | `active` | one queue in that task, and its operations |
-//! | `cursor` | reads ahead, and applies TTLs |
-//! | `lanes` | does that for a queue with priorities or a byte limit |
-//! | `length` | applies the length limits |
-//! | `budget` | bounds what `cursor`, `lanes` and `length` read in one round |
-//! | `leasing` | hands records to the waiting workers |
+//! | `budget` | bounds what a queue reads in one round |
 //! | `records` | reads the log, and keeps recent records |
 //! | `stored` | decodes a record, and its headers for queues |
-//! | `tally` | counts the records that the queue has not reached |
-//! | `progress` | reports the counts |
-//! | `position` | starts, seeks, purges, exports and restores a queue |
 //! | `boundary` | finds a position that splits no transaction |
 //! | `consumers` | who is attached, and when an unused queue is deleted |
-//! | `dying` | hands dying records to `dead_letters`, sets aside those that fail, and revives them |
 //! | `dead_letters` | builds, routes and writes dead letters |
 //! | `dedup` | appends only the records whose ids are new |
+//!
+//! This module and `relay` call each other, because a leader writes dead letters to other leaders like
+//! any client.
 
 mod active;
 mod boundary;

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use tidelog_core::Error;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{self, PeerSettlement, Receipt, SettleAction, SettleOperation};
+use tidelog_types::CollectTree;
 use tidelog_types::queue::{ERROR_BYTES_MAX, RECORDS_PER_CALL_MAX};
 use tokio::time::Instant;
 
@@ -39,7 +40,7 @@ pub(crate) async fn settle(
         }
         results
     });
-    let by_index: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
+    let by_index: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect_tree();
     by_index.into_values().collect()
 }
 

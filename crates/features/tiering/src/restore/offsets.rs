@@ -14,7 +14,9 @@ use tidelog_core::{Error, invalid};
 use tidelog_proto::v1::{RestoreOffsetsRequest, RestoreOffsetsResponse};
 use tidelog_state::ClusterId;
 use tidelog_state::group::{Command, Group, Machine, OffsetChange};
-use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId};
+use tidelog_types::{
+    CollectTree, ErrorCode, GroupName, Offset, PartitionId, RaftGroupId, Timestamp, TopicId,
+};
 use tokio::time::Instant;
 
 use super::backup;
@@ -55,7 +57,7 @@ impl Rewind {
             groups
                 .flat_map(|group| group.offsets())
                 .map(|(partition, committed)| (*partition, committed.offset))
-                .collect(),
+                .collect_tree(),
         )
     }
 }

@@ -7,7 +7,7 @@ use tidelog_metadata::{Machine, MoveReport};
 use tidelog_mirrors::{SafeOffsets, move_reports, rewind_groups, status};
 use tidelog_state::ClusterId;
 use tidelog_types::inventory::Path;
-use tidelog_types::{AUDIT_TOPIC, ErrorCode, RaftGroupId};
+use tidelog_types::{AUDIT_TOPIC, CollectTree, ErrorCode, RaftGroupId, Tree};
 
 use super::backup;
 use super::offsets::{Rewind, rewind_to};
@@ -48,7 +48,7 @@ pub(crate) fn of_cluster(
 
 /// The groups for which a rewind would repeat a record.
 fn groups_ahead(preview: &ClusterPreview, earlier: &Rewind) -> BTreeSet<String> {
-    let topics = BTreeMap::from_iter(preview.topics.iter().map(|topic| (topic.id, topic)));
+    let topics = BTreeMap::from_items(preview.topics.iter().map(|topic| (topic.id, topic)));
     let groups = preview.coordinators.iter().flat_map(|coordinator| coordinator.groups());
     let ahead = groups.filter(|(name, group)| {
         let earlier = earlier.offsets(name).unwrap_or_default();
@@ -60,7 +60,7 @@ fn groups_ahead(preview: &ClusterPreview, earlier: &Rewind) -> BTreeSet<String> 
             })
         })
     });
-    ahead.map(|(name, _)| name.to_string()).collect()
+    ahead.map(|(name, _)| name.to_string()).collect_tree()
 }
 
 /// Adds the damage that a partition's leader has met to the report of its restore.
@@ -93,7 +93,7 @@ pub(crate) async fn rewind(
     }
     let safe = safe_offsets(cx, lost, &report).await;
     let safe = safe.map_err(|err| Error::new(ErrorCode::RemoteStorageFailed, err.to_string()))?;
-    let names = BTreeSet::from_iter(safe.values().flat_map(BTreeMap::keys));
+    let names = BTreeSet::from_items(safe.values().flat_map(BTreeMap::keys));
     let ids = Vec::from_iter(names.iter().filter_map(|name| Some(machine.topic_by_name(name)?.id)));
     let topics = status::survey(&cx.core, &cx.cluster, "", &ids).await.topics;
     if let Some(topic) =

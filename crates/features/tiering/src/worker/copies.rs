@@ -15,7 +15,7 @@ use tidelog_raft::Role;
 use tidelog_remote::{Access, BLOCK_BYTES, Block};
 use tidelog_state::archive::Damage;
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{BrokerId, ErrorCode, Offset};
+use tidelog_types::{BrokerId, CollectTree, ErrorCode, Offset};
 
 use crate::worker::Worker;
 use crate::{StoreError, failed, status};
@@ -180,6 +180,6 @@ impl Worker {
     fn other_replicas(&self) -> BTreeSet<BrokerId> {
         let raft = self.partition.raft_status();
         let brokers = raft.voters.iter().chain(&raft.learners).map(|node| node.broker);
-        brokers.filter(|broker| *broker != self.cx.cluster.me.broker).collect()
+        brokers.filter(|broker| *broker != self.cx.cluster.me.broker).collect_tree()
     }
 }

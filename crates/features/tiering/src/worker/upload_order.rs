@@ -4,6 +4,8 @@
 //! progress, makes the possible targets upload their records, and only then *clears* the capture for its
 //! manifests. Uploads of records never wait for that, so queues that dead-letter into each other cannot
 //! deadlock.
+//!
+//! This module and `calls::flush` call each other, because the flush of a queue flushes its targets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use tidelog_queues::reach::dead_letter_topics;
 use tidelog_raft::Partition;
 use tidelog_state::queue::Tables;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{Offset, TopicId};
+use tidelog_types::{Offset, TopicId, Tree};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
@@ -103,7 +105,7 @@ pub(crate) fn clear<'a>(
         let has_progress =
             capture.queues.revision() != archive.queues_revision && is_uploading(&machine, topic);
         if has_progress || archive.manifest.is_some() && capture.log_start > archive.extent.start {
-            let mut topics = BTreeSet::from_iter(
+            let mut topics = BTreeSet::from_items(
                 machine
                     .queues()
                     .on_topic(topic)

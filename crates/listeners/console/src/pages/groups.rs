@@ -10,6 +10,7 @@ use tidelog_proto::v1::{
     DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse, GroupListing, GroupMember,
     GroupState, Isolation, ListGroupsRequest,
 };
+use tidelog_types::Tree;
 
 use super::{connections, queues, topics};
 use crate::call::{Call, Outcome, Reply};
@@ -113,7 +114,7 @@ pub(crate) async fn show(call: &Call) -> Outcome {
     let connections = connections::consumers(&call.session, "group", &group.group_id, "")
         .await
         .unwrap_or_default();
-    let hosts = BTreeMap::from_iter(
+    let hosts = BTreeMap::from_items(
         connections.iter().filter_map(|row| Some((row["member"].as_str()?, &row["address"]))),
     );
     let members = group.members.iter().map(|member| {

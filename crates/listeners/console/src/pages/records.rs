@@ -9,7 +9,7 @@ use tidelog_listener::auth::{Operation, Resource};
 use tidelog_listener::{Error, invalid};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Record, TopicDescription};
-use tidelog_types::ErrorCode;
+use tidelog_types::{CollectTree, ErrorCode};
 
 use super::topics::{find, summary};
 use crate::call::{Call, Outcome, Reply};
@@ -101,7 +101,8 @@ async fn page_of(
 ) -> Result<Value, Error> {
     let order = if from.is_some() { Order::OldestFirst } else { Order::NewestFirst };
     let merged = (ranges.len() > MERGED_PARTITIONS_MAX).then_some(MERGED_PARTITIONS_MAX);
-    let ranges = unread(call, ranges.into_iter().take(MERGED_PARTITIONS_MAX).collect(), order)?;
+    let ranges =
+        unread(call, ranges.into_iter().take(MERGED_PARTITIONS_MAX).collect_tree(), order)?;
     let page = read_page(&call.session, topic, ranges, order, to_row).await?;
     let cursor = page
         .rest

@@ -8,7 +8,7 @@ use tidelog_proto::v1::{
     DescribeGroupResponse, Isolation, SeekGroupRequest, SeekTarget, seek_group_result,
 };
 use tidelog_text::positions::{Reset, ResetPreview};
-use tidelog_types::Offset;
+use tidelog_types::{Offset, Tree};
 
 use super::groups::{describe, positions};
 use crate::call::{Call, Outcome, Reply, first_error};
@@ -20,7 +20,7 @@ const ROWS_MAX: usize = 200;
 
 pub(crate) async fn preview(call: &Call) -> Outcome {
     let group = describe(call).await?;
-    let topics = BTreeSet::from_iter(positions(&group).into_keys().map(|(topic, _)| topic));
+    let topics = BTreeSet::from_items(positions(&group).into_keys().map(|(topic, _)| topic));
     let mut variables = json!({"topics": topics, "members": group.members.len()});
     if !call.params.text("to").is_empty() {
         match plan(call, &group).await {

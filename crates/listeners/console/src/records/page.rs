@@ -7,7 +7,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use prost::Message;
 use tidelog_listener::{Error, Session};
 use tidelog_proto::v1::{Isolation, Record};
-use tidelog_types::Offset;
+use tidelog_types::{CollectTree, Offset};
 
 use super::read_decoded;
 use crate::offsets;
@@ -88,7 +88,7 @@ fn merge(mut sources: BTreeMap<u32, Source>, order: Order) -> Page {
             (Some((offset, ..)), Order::NewestFirst) => (partition, unread.start..offset + 1),
         }
     });
-    Page { rows, rest: rest.filter(|(_, range)| !range.is_empty()).collect() }
+    Page { rows, rest: rest.filter(|(_, range)| !range.is_empty()).collect_tree() }
 }
 
 impl Source {

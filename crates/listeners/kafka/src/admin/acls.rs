@@ -14,6 +14,7 @@ use tidelog_kafka_wire::messages::{
 };
 use tidelog_listener::config::AuthorizationMode;
 use tidelog_proto::v1;
+use tidelog_types::CollectTree;
 use tidelog_types::acl::{Acl, AclFilter};
 
 use super::failure::{Failure, fields};
@@ -46,7 +47,7 @@ pub(crate) async fn delete_acls(cx: &Context, request: DeleteAclsRequest) -> Del
     // Report each ACL once, for the first filter that selects it, so that repeating a filter cannot
     // inflate the response.
     let mut deleted: Result<BTreeSet<Acl>, Failure> =
-        deleted.await.map(|acls| acls.into_iter().flat_map(Acl::try_from).collect());
+        deleted.await.map(|acls| acls.into_iter().flat_map(Acl::try_from).collect_tree());
     let result = |parsed: Result<Option<AclFilter>, Failure>| {
         let mut matching_acls = Vec::new();
         if let (Ok(deleted), Ok(Some(filter))) = (&mut deleted, &parsed) {

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_kafka_wire::code;
 use tidelog_listener::kafka_admin::{AdminView, REPLICATION_FACTOR_MAX};
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, CollectTree};
 
 pub(crate) use self::acls::{create_acls, delete_acls, describe_acls};
 pub(crate) use self::configs::{
@@ -72,7 +72,9 @@ fn merge(topics: impl IntoIterator<Item = (String, Vec<i32>)>) -> Partitions {
 
 /// All partitions that the caller may describe.
 fn all_partitions(view: &AdminView) -> Partitions {
-    view.topics().map(|(name, count)| (name.to_owned(), (0..count as i32).collect())).collect()
+    view.topics()
+        .map(|(name, count)| (name.to_owned(), (0..count as i32).collect_tree()))
+        .collect_tree()
 }
 
 /// Validates the replica list that a client gave for a partition, and converts it to broker ids.

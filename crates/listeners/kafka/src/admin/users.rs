@@ -16,6 +16,7 @@ use tidelog_kafka_wire::messages::{
 };
 use tidelog_listener::PasswordChange;
 use tidelog_proto::v1::{ListUsersRequest, ScramCredential};
+use tidelog_types::CollectTree;
 use tidelog_types::user::ScramMechanism;
 
 use super::failure::{Failure, fields};
@@ -40,7 +41,7 @@ pub(crate) async fn describe_user_scram_credentials(
             };
         }
     };
-    let mut users: BTreeMap<_, _> = users.map(|user| (user.name, user.credentials)).collect();
+    let mut users: BTreeMap<_, _> = users.map(|user| (user.name, user.credentials)).collect_tree();
     let names = match request.users.filter(|requested| !requested.is_empty()) {
         Some(requested) => requested.into_iter().map(|user| user.name).collect(),
         None => users.keys().cloned().collect(),

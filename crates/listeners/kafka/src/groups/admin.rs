@@ -15,6 +15,7 @@ use tidelog_listener::kafka_groups::{
     GroupDescription, GroupKind, GroupState, MemberDescription, TopicPartitions,
 };
 use tidelog_queues::QueueAccess;
+use tidelog_types::CollectTree;
 
 use super::{distinct_ids, error_code, result_code, stored_id};
 use crate::Context;
@@ -68,7 +69,7 @@ struct Filter(BTreeSet<String>);
 
 impl Filter {
     fn new(names: &[String]) -> Self {
-        Self(names.iter().map(|name| name.trim().to_ascii_lowercase()).collect())
+        Self(names.iter().map(|name| name.trim().to_ascii_lowercase()).collect_tree())
     }
 
     fn selects(&self, name: &str) -> bool {

@@ -9,7 +9,7 @@ use tidelog_kafka_wire::messages::consumer_group_heartbeat::{
 };
 use tidelog_kafka_wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use tidelog_listener::kafka_groups::ConsumerHeartbeat;
-use tidelog_types::{PartitionId, TopicId};
+use tidelog_types::{CollectTree, PartitionId, TopicId};
 
 use super::{client, error_code, member};
 use crate::Context;
@@ -49,7 +49,7 @@ fn owned(topics: &[TopicPartitions]) -> BTreeSet<(TopicId, PartitionId)> {
         let numbers = topic.partitions.iter().filter_map(|number| u32::try_from(*number).ok());
         numbers.map(|number| (TopicId(topic.topic_id.0), PartitionId(number)))
     });
-    partitions.collect()
+    partitions.collect_tree()
 }
 
 fn assignment(partitions: BTreeSet<(TopicId, PartitionId)>) -> Assignment {

@@ -13,6 +13,7 @@ use tidelog_kafka_wire::messages::{
     DescribeTransactionsResponse, ListTransactionsRequest, ListTransactionsResponse,
 };
 use tidelog_proto::v1::{DescribeTransactionResponse, TransactionListing, TransactionState};
+use tidelog_types::Tree;
 
 use crate::topic::partition;
 use crate::{Context, errors, groups};
@@ -75,8 +76,8 @@ pub(crate) async fn list_transactions(
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let (states, producers) = (
-        BTreeSet::from_iter(request.state_filters),
-        BTreeSet::from_iter(request.producer_id_filters),
+        BTreeSet::from_items(request.state_filters),
+        BTreeSet::from_items(request.producer_id_filters),
     );
     let started_before = (request.duration_filter >= 0)
         .then(|| cx.core.now().0.saturating_sub(request.duration_filter));

@@ -15,6 +15,7 @@ use tidelog_kafka_wire::messages::{
 use tidelog_kafka_wire::{ApiKey, code};
 use tidelog_listener::kafka_groups::{ByTopic, KafkaOffset};
 use tidelog_listener::{Enlistment, TransactionRef};
+use tidelog_types::Tree;
 use tidelog_types::transaction::TransactionResult;
 
 use super::{enlistment, error_code, identity};
@@ -57,7 +58,7 @@ pub(crate) async fn add_partitions_to_txn(
     let (failed, others) =
         match cx.session.add_partitions_to_transaction(transaction, &partitions).await {
             Ok(failed) if failed.is_empty() => (BTreeMap::new(), code::NONE),
-            Ok(failed) => (BTreeMap::from_iter(failed), code::OPERATION_NOT_ATTEMPTED),
+            Ok(failed) => (BTreeMap::from_items(failed), code::OPERATION_NOT_ATTEMPTED),
             Err(error) => {
                 (BTreeMap::new(), error_code(ApiKey::AddPartitionsToTxn, cx.version, &error))
             }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_types::{NodeId, RaftGroupId, Term};
+use tidelog_types::{NodeId, RaftGroupId, Term, Tree};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -203,8 +203,8 @@ async fn send_list(shared: &Shared, node: NodeId, list: List, listed: Vec<Listed
         confirms_read: false,
     };
     let Some(reply) = call(shared, node, beat).await else { return Outcome::Unsettled };
-    let behind = BTreeSet::from_iter(reply.awake);
-    let absent = BTreeSet::from_iter(reply.absent);
+    let behind = BTreeSet::from_items(reply.awake);
+    let absent = BTreeSet::from_items(reply.absent);
     for (index, Listed { replica, term, .. }) in (0..).zip(listed) {
         let verdict = if absent.contains(&index) {
             Verdict::Absent

@@ -18,7 +18,7 @@ use openraft::EntryPayload;
 use tidelog_log::disk::BOOT_FILE;
 use tidelog_log::{self as log, Log, NewEntry, Salvaged, VoteRecord, is_full};
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, canary};
+use tidelog_types::{CollectTree, LogIndex, LogPosition, NodeId, RaftGroupId, canary};
 use tracing::{info, warn};
 
 use super::repair::{RepairError, RepairStats};
@@ -120,10 +120,12 @@ impl Node {
         let from = last.map_or(LogIndex::ZERO, |last| last.index).max(log.first_index());
 
         // Prefer the membership in the log, because the caller's `voters` may be out of date.
-        let configs =
-            self.configs_of(&log).await?.unwrap_or_else(|| vec![voters.iter().copied().collect()]);
+        let configs = self
+            .configs_of(&log)
+            .await?
+            .unwrap_or_else(|| vec![voters.iter().copied().collect_tree()]);
         let mut others: BTreeSet<NodeId> =
-            configs.iter().flatten().chain(voters).copied().collect();
+            configs.iter().flatten().chain(voters).copied().collect_tree();
         others.remove(&self.id());
         for voter in &others {
             let peer = self.shared.peers.get(*voter);
@@ -350,7 +352,7 @@ impl Node {
 fn is_all_synced(open: &[Arc<Log>], groups: &[(RaftGroupId, VoteRecord)]) -> bool {
     let is_synced = |log: &&Arc<Log>| log.unsynced() == 0 && log.poisoned().is_none();
     let synced: BTreeSet<RaftGroupId> =
-        open.iter().filter(is_synced).map(|log| log.group()).collect();
+        open.iter().filter(is_synced).map(|log| log.group()).collect_tree();
     let mut ahead = groups.iter().filter(|(_, it)| it.runs_ahead && !it.deleted).peekable();
     // A log that this process never opened counts as unsynced, because it may have unsynced writes
     // from the previous process.

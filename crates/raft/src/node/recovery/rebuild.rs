@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tidelog_log::{self as log, Log};
 use tidelog_state::partition::Machine;
 use tidelog_types::batch::{BatchKind, Info};
-use tidelog_types::{NodeId, RaftGroupId, Term};
+use tidelog_types::{NodeId, RaftGroupId, Term, Tree};
 use tracing::warn;
 
 use super::repair::{RepairError, RepairGuard};
@@ -61,7 +61,7 @@ fn first_state(log: &Log, me: NodeId) -> Result<Bytes, log::Error> {
     }
     let last = tail.last.unwrap_or_default();
     machine.resume_after(last, tail.ordinal_next, tail.append_time);
-    let members = Members::new_with_defaults(vec![BTreeSet::from([me])], []);
+    let members = Members::new_with_defaults(vec![BTreeSet::from_items([me])], []);
     let members =
         membership_codec::encode_stored(&StoredMembership::new(Some(log_id(last)), members));
     Ok([&members[..], &machine.encode()[..]].concat().into())

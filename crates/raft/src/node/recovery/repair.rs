@@ -13,7 +13,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use tidelog_log::{self as log, Damage, DamagedFile, Log, NewEntry, Salvaged, Scrub, Scrubbed};
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{LogIndex, NodeId, RaftGroupId};
+use tidelog_types::{CollectTree, LogIndex, NodeId, RaftGroupId};
 use tonic::{Code, Status};
 use tracing::{debug, info};
 
@@ -264,7 +264,7 @@ impl Node {
         let copied = self.append_all(log, Vec::new(), reading, space).await?;
         space.resize(0)?;
         self.forget_before(log, first).await?;
-        let mended = self.scrub_and_repair(log, &voters.iter().copied().collect()).await;
+        let mended = self.scrub_and_repair(log, &voters.iter().copied().collect_tree()).await;
         if matches!(&mended, Err(RepairError::GivenUp(_))) {
             // The other replicas have deleted the start of a corrupt segment, so it cannot be
             // repaired. Discard the local log, so that the next attempt copies all of it again.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tidelog_log::{Damage, DamagedFile, Log, Scrub, Scrubbed};
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{LogIndex, NodeId, RaftGroupId, with_sources};
+use tidelog_types::{CollectTree, LogIndex, NodeId, RaftGroupId, with_sources};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
@@ -179,8 +179,11 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
     let mut read: HashMap<RaftGroupId, Instant> = HashMap::new();
     loop {
         sleep(IDLE.min(every)).await;
-        let logs: BTreeMap<RaftGroupId, u64> =
-            shared.groups().iter().map(|(group, hosted)| (*group, hosted.log().bytes())).collect();
+        let logs: BTreeMap<RaftGroupId, u64> = shared
+            .groups()
+            .iter()
+            .map(|(group, hosted)| (*group, hosted.log().bytes()))
+            .collect_tree();
         // Read twice as fast as needed to scrub all logs once per period. The margin covers the
         // data that is appended in the meantime.
         let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);

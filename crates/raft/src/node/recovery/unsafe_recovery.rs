@@ -19,7 +19,9 @@ use tidelog_log::LogTail;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp};
+use tidelog_types::{
+    CollectTree, LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp,
+};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
@@ -310,7 +312,7 @@ impl Shared {
         &self,
         asked: v1::SurveyRequest,
     ) -> Result<v1::SurveyResponse, Status> {
-        let lost = asked.lost.iter().map(|node| NodeId::from_u64(*node)).collect();
+        let lost = asked.lost.iter().map(|node| NodeId::from_u64(*node)).collect_tree();
         let rejected = |err: RecoverError| Status::failed_precondition(err.to_string());
         let by = NodeId::from_u64(asked.hello.map_or(0, |hello| hello.from));
         if asked.fence && asked.hold_ms == 0 {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tidelog_types::{ErrorCode, InstanceId, MemberId};
+use tidelog_types::{CollectTree, ErrorCode, InstanceId, MemberId};
 
 use super::unknown_member;
 use crate::group::{MEMBERS_MAX, Rejection};
@@ -198,7 +198,7 @@ impl ClassicGroup {
         (self.phase == Phase::Empty) == self.members.is_empty()
             && self.members.len() <= MEMBERS_MAX
             && self.generation <= GENERATION_MAX
-            && instances.clone().count() == instances.collect::<BTreeSet<_>>().len()
+            && instances.clone().count() == instances.collect_tree::<BTreeSet<_>>().len()
             && has_common_protocol
             && self.leader.as_ref().is_none_or(|leader| self.members.contains_key(leader))
             && (matches!(self.phase, Phase::Empty | Phase::Preparing) || has_generation)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{ErrorCode, InstanceId, MemberId, Timestamp};
+use tidelog_types::{CollectTree, ErrorCode, InstanceId, MemberId, Timestamp};
 
 use super::{Phase, unknown_member};
 use crate::group::{Committed, Group, Member, OffsetChange, Outcome, Rejection};
@@ -33,7 +33,7 @@ impl Group {
         // wakes no member for a commit, so a waiting one notices at its next heartbeat.
         if !self.staged.is_empty() {
             let stored = offsets.iter().zip(&results).filter(|(_, result)| result.is_ok());
-            let stored: BTreeSet<_> = stored.map(|(change, _)| change.key()).collect();
+            let stored: BTreeSet<_> = stored.map(|(change, _)| change.key()).collect_tree();
             self.discard_staged(|_, partition| stored.contains(partition));
         }
         let changed = results.iter().any(Result::is_ok);

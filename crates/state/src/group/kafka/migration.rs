@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{ErrorCode, MemberId, PartitionId, Timestamp, TopicName};
+use tidelog_types::{CollectTree, ErrorCode, MemberId, PartitionId, Timestamp, TopicName};
 
 use super::consumer_protocol::{self, PROTOCOL_TYPE};
 use super::mixed::by_partition;
@@ -140,7 +140,7 @@ impl Group {
             protocol_type: PROTOCOL_TYPE.to_owned(),
             protocol: None,
             leader: None,
-            members: self.classic_consumers().map(convert).collect(),
+            members: self.classic_consumers().map(convert).collect_tree(),
         };
         classic.protocol = classic.elect_protocol();
         self.protocol = Protocol::Classic(classic);
@@ -160,7 +160,7 @@ impl Group {
             Ownership { granted: classic.generation.saturating_sub(1), revoking: false };
         let mut owners = BTreeMap::new();
         for Claims { join, member, assigned, .. } in &claims {
-            let assigned: BTreeSet<_> = existing(topics, assigned).collect();
+            let assigned: BTreeSet<_> = existing(topics, assigned).collect_tree();
             if assigned.iter().any(|partition| owners.insert(*partition, &join.member).is_some()) {
                 return Err(cannot_upgrade("their assignor gives a partition to several members"));
             }

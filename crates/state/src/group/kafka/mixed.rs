@@ -13,7 +13,9 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{ErrorCode, InstanceId, MemberId, PartitionId, Timestamp, TopicId, TopicName};
+use tidelog_types::{
+    CollectTree, ErrorCode, InstanceId, MemberId, PartitionId, Timestamp, TopicId, TopicName,
+};
 
 use super::classic::{GENERATION_MAX, fenced_instance, illegal_generation};
 use super::consumer_protocol::{self, PROTOCOL_TYPE};
@@ -71,7 +73,7 @@ impl ClassicSettings {
     pub fn subscription(&self) -> Option<Subscription> {
         let names = consumer_protocol::read_subscription(&self.protocols.first()?.1)?;
         // As in Kafka, an invalid name is just a topic that does not exist.
-        let topics = names.into_iter().filter_map(|name| TopicName::new(name).ok()).collect();
+        let topics = names.into_iter().filter_map(|name| TopicName::new(name).ok()).collect_tree();
         Some(Subscription { topics, pattern: None })
     }
 
@@ -162,7 +164,7 @@ impl Group {
         let admitted = self.admit(&join, merged, now);
         let released = self.acknowledge(id, &owned, now)?;
         let kept = self.members[id].holdings.iter().filter(|(_, held)| !held.revoking);
-        let assigned = kept.map(|(partition, _)| *partition).collect();
+        let assigned = kept.map(|(partition, _)| *partition).collect_tree();
         let classic = ClassicConsumer { settings, generation: self.mixed_generation(), assigned };
         let consumer = KafkaConsumer::from_classic(classic);
         let is_same = before.as_ref() == Some(&consumer);
@@ -201,12 +203,12 @@ impl Group {
 
     /// The member's partitions that `listed` names.
     fn holdings_among(&self, id: &MemberId, listed: &[(&str, Vec<u32>)]) -> BTreeSet<Partition> {
-        let listed: BTreeSet<_> = by_partition(listed).collect();
+        let listed: BTreeSet<_> = by_partition(listed).collect_tree();
         let is_listed = |(topic, partition): &Partition| {
             self.names.get(topic).is_some_and(|name| listed.contains(&(name.as_str(), partition.0)))
         };
         let member = self.members.get(id).into_iter();
-        member.flat_map(|member| member.holdings.keys().copied()).filter(is_listed).collect()
+        member.flat_map(|member| member.holdings.keys().copied()).filter(is_listed).collect_tree()
     }
 
     /// Checks the invariants that let the classic members form a classic group again.

@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tidelog_types::{ErrorCode, MemberId};
+use tidelog_types::{CollectTree, ErrorCode, MemberId};
 
 use super::classic::GENERATION_MAX;
 use super::{ClassicGroup, ClassicMember, ClassicSettings, Phase, Protocol};
@@ -253,7 +253,7 @@ impl ClassicGroup {
     pub(super) fn elect_protocol(&self) -> Option<String> {
         let offered = self.members.values().next()?.settings.protocols.iter();
         let common = offered.map(|(name, _)| name).filter(|name| self.all_support(name));
-        let mut votes: BTreeMap<&String, usize> = common.map(|name| (name, 0)).collect();
+        let mut votes: BTreeMap<&String, usize> = common.map(|name| (name, 0)).collect_tree();
         for member in self.members.values() {
             let mut preferred = member.settings.protocols.iter().map(|(name, _)| name);
             if let Some(name) = preferred.find(|name| votes.contains_key(name)) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use tidelog_client::Admin;
 use tidelog_client::admin::ConfigEntry;
-use tidelog_types::TopicName;
+use tidelog_types::{CollectTree, TopicName};
 
 use crate::Failure;
 
@@ -20,5 +20,5 @@ pub async fn compacted_topics(
     let compacts = |it: &ConfigEntry| it.name == "cleanup.policy" && it.value.contains("compact");
     let mut described = admin.describe_topics(topics).await?;
     described.retain(|(_, info)| info.as_ref().is_ok_and(|it| it.configs.iter().any(compacts)));
-    Ok(described.into_iter().map(|(topic, _)| topic).collect())
+    Ok(described.into_iter().map(|(topic, _)| topic).collect_tree())
 }

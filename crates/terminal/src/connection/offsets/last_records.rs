@@ -10,7 +10,7 @@ use std::ops::Range;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until};
-use tidelog_types::{Gaps, Offset, TopicPartition};
+use tidelog_types::{CollectTree, Gaps, Offset, TopicPartition};
 
 use super::{compacted_topics, list, look_up};
 use crate::Failure;
@@ -34,7 +34,7 @@ pub async fn last_records(
 ) -> Result<Vec<Range<Offset>>, Failure> {
     let starts = list(client, partitions, OffsetAt::Earliest).await?;
     let ends = look_up(client, partitions, OffsetAt::Latest).await?;
-    let topics = partitions.iter().map(|partition| partition.topic.clone()).collect();
+    let topics = partitions.iter().map(|partition| partition.topic.clone()).collect_tree();
     let searched = &match count <= ALWAYS_SEARCH_MAX {
         true => topics,
         false => compacted_topics(&client.admin(), topics).await?,

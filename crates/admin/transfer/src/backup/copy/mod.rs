@@ -23,7 +23,7 @@ use tidelog_terminal::connection::write_mode::set;
 use tidelog_terminal::connection::{connect, describe_current};
 use tidelog_terminal::{Failure, Globals, Page, confirm, note_differences, plural, warn};
 use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
-use tidelog_types::{Offset, TopicName, inventory};
+use tidelog_types::{CollectTree, Offset, TopicName, inventory};
 
 use self::newest::Newest;
 use self::placement::Placement;
@@ -174,7 +174,7 @@ async fn exists(client: &Client, topic: &TopicName, partitions: u32) -> Result<b
 
 fn own_configs(topic: &TopicDescription) -> Configs {
     let own = topic.configs.iter().filter(|config| config.source == ConfigSource::Topic);
-    own.map(|config| (config.name.clone(), config.value.clone())).collect()
+    own.map(|config| (config.name.clone(), config.value.clone())).collect_tree()
 }
 
 /// The configs of the finished copy. An indexed one enforces the hash that has placed its keys.

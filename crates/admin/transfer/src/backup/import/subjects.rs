@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use tidelog_client::ErrorCode;
 use tidelog_client::schemas::{Schema, SchemaId, Setting};
 use tidelog_terminal::{Failure, warn};
-use tidelog_types::FeatureLevel;
+use tidelog_types::{FeatureLevel, Tree};
 
 use crate::backup::format::{SavedSchema, SavedSettings, SavedVersion};
 use crate::backup::import::Import;
@@ -101,7 +101,7 @@ impl<'a> Import<'a> {
     async fn missing_versions(&self) -> Result<Vec<Missing<'a>>, Failure> {
         let end = &self.contents.end;
         let all = end.schemas.iter().chain(end.subjects.versions.iter().map(|saved| &saved.schema));
-        let referenced = BTreeSet::from_iter(
+        let referenced = BTreeSet::from_items(
             all.flat_map(|schema| &schema.references)
                 .map(|(_, subject, version)| (subject, *version)),
         );
@@ -110,7 +110,7 @@ impl<'a> Import<'a> {
         for SavedVersion { subject: old, version, schema } in &end.subjects.versions {
             let is_referenced = referenced.contains(&(old, *version));
             let names = self.renamed(old).into_iter().chain(is_referenced.then(|| old.clone()));
-            for subject in BTreeSet::from_iter(names) {
+            for subject in BTreeSet::from_items(names) {
                 match self.id_of(&subject, *version).await? {
                     None => missing.push(Missing { subject, version: Some(*version), schema }),
                     Some(id) if id == schema.id => {}

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tidelog_types::{PartitionId, TopicId};
+use tidelog_types::{CollectTree, PartitionId, TopicId};
 use tokio::time::Instant;
 
 type Partitions = BTreeSet<(TopicId, PartitionId)>;
@@ -48,7 +48,7 @@ impl Delivery {
 
     /// Records the partitions that the consumer says it owns.
     pub(crate) fn record_report(&mut self, owned: Partitions) {
-        self.may_own = owned.union(&self.sent).copied().collect();
+        self.may_own = owned.union(&self.sent).copied().collect_tree();
         self.reported = owned;
     }
 

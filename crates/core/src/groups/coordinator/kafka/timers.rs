@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_state::group::{ClassicGroup, Command, Group, KafkaCommand, Phase};
-use tidelog_types::{GroupName, MemberId};
+use tidelog_types::{CollectTree, GroupName, MemberId};
 use tokio::time::Instant;
 use tracing::info;
 
@@ -127,7 +127,7 @@ fn expire_silent(
     let silent = classic.members().filter(|(id, member)| {
         core.sessions.silence(led.coordinator.id(), name, id) > member.settings.session_timeout
     });
-    let members: BTreeSet<_> = silent.map(|(id, _)| id.clone()).collect();
+    let members: BTreeSet<_> = silent.map(|(id, _)| id.clone()).collect_tree();
     members.iter().for_each(|id| log_expiry(name, classic, id, "session timeout"));
     (!members.is_empty()).then_some(KafkaCommand::ClassicLeave { members })
 }

@@ -10,7 +10,7 @@ use tidelog_proto::v1::list_offsets_result::Result as Listed;
 use tidelog_proto::v1::{
     ListOffsetsItem, ListOffsetsRequest, ListOffsetsResult, ListedOffset, OffsetBound, OffsetSpec,
 };
-use tidelog_types::{Gaps, NodeId, Offset, RaftGroupId, Timestamp};
+use tidelog_types::{CollectTree, Gaps, NodeId, Offset, RaftGroupId, Timestamp};
 use tokio::time::timeout;
 
 use super::schedule::CYCLE_ROUNDS;
@@ -75,7 +75,7 @@ pub(super) async fn logs(core: &Arc<Core>, cluster: &Arc<Cluster>, positions: &[
         .filter_map(|(partition, ends)| {
             Some((partition, Log::between(ends[0].as_ref()?, ends[1].as_ref()?)?))
         })
-        .collect()
+        .collect_tree()
 }
 
 /// Looks up the missing append times, earlier positions first, and drops those that are not needed.

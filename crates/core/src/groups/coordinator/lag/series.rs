@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tidelog_metadata::Machine;
 use tidelog_state::group::Group;
-use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId, Tree};
 
 use crate::groups::describe::members;
 
@@ -22,7 +22,7 @@ pub(super) struct Position {
 }
 
 pub(super) fn series_of(machine: &Machine, group: &Group) -> Vec<Series> {
-    let mut partitions = BTreeMap::from_iter(
+    let mut partitions = BTreeMap::from_items(
         assigned(machine, group).into_iter().map(|partition| (partition, None)),
     );
     partitions

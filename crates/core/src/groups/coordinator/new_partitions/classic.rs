@@ -9,7 +9,7 @@ use tidelog_metadata::Machine;
 use tidelog_raft::CommandError;
 use tidelog_state::TOPICS_MAX;
 use tidelog_state::group::{AssignedTopics, Group, consumer_protocol};
-use tidelog_types::{FeatureLevel, GroupName, TopicName};
+use tidelog_types::{CollectTree, FeatureLevel, GroupName, TopicName};
 use tokio::time::{Instant, timeout_at};
 
 use super::{added_to_committed_topics, start_candidates};
@@ -61,11 +61,11 @@ fn subscribed_topics(machine: &Machine, group: &Group) -> AssignedTopics {
     let subscriptions = classic
         .members()
         .filter_map(|(_, member)| consumer_protocol::subscription(classic, member));
-    let names: BTreeSet<_> = subscriptions.flatten().collect();
+    let names: BTreeSet<_> = subscriptions.flatten().collect_tree();
     let describe = |name: TopicName| {
         let topic = machine.topic_by_name(name.as_str());
         (name, topic.map(|topic| (topic.id, topic.partitions.len() as u32)))
     };
     let valid = names.into_iter().filter_map(|name| TopicName::new(name).ok());
-    valid.take(TOPICS_MAX).map(describe).collect()
+    valid.take(TOPICS_MAX).map(describe).collect_tree()
 }

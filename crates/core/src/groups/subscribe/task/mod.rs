@@ -17,7 +17,7 @@ use tidelog_proto::v1::{
     AssignedPartition, Error, HeartbeatResponse, SubscribeAssignment, SubscribeOpen,
     SubscribeOpened, SubscribeRequest, TopicPartition,
 };
-use tidelog_types::ErrorCode;
+use tidelog_types::{CollectTree, ErrorCode};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
@@ -306,9 +306,9 @@ impl Subscriber {
         self.membership.update(response);
         let name = |assigned: &AssignedPartition| (assigned.topic.clone(), assigned.partition);
         let wanted: BTreeMap<PartitionKey, &AssignedPartition> =
-            response.assignment.iter().map(|assigned| (name(assigned), assigned)).collect();
+            response.assignment.iter().map(|assigned| (name(assigned), assigned)).collect_tree();
         let revoking: BTreeMap<PartitionKey, u32> =
-            response.revoking.iter().map(|held| (name(held), held.granted_epoch)).collect();
+            response.revoking.iter().map(|held| (name(held), held.granted_epoch)).collect_tree();
         let before: Vec<PartitionKey> = self.held.keys().cloned().collect();
         let until = Instant::now() + RELEASE_TIMEOUT;
         let known = std::mem::take(&mut self.held);
@@ -353,7 +353,7 @@ impl Subscriber {
     /// Sends a heartbeat, which lists partitions that are being revoked as still owned.
     fn send_heartbeat(&mut self) {
         let held: BTreeSet<PartitionKey> =
-            self.held.keys().chain(self.leaving.keys()).cloned().collect();
+            self.held.keys().chain(self.leaving.keys()).cloned().collect_tree();
         self.heartbeat = self.membership.heartbeat(Some(&held));
     }
 

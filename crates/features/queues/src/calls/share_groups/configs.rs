@@ -8,7 +8,7 @@ use tidelog_core::Error;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::security::audit::changes::Change;
 use tidelog_metadata::QueueChange;
-use tidelog_types::{ErrorCode, FeatureLevel, Timestamp};
+use tidelog_types::{ErrorCode, FeatureLevel, Timestamp, Tree};
 
 use super::ShareGroup;
 use crate::calls::Response;
@@ -54,7 +54,7 @@ impl ShareGroup {
             let session = &self.queues.session;
             session.authorize(Operation::AlterConfigs, Resource::Group(self.name.as_str()))?;
             self.cluster.refresh().await?;
-            let changes = BTreeMap::from_iter(changes);
+            let changes = BTreeMap::from_items(changes);
             let mut configs = self.stored_configs();
             for (name, value) in changes.clone() {
                 match value {

@@ -19,7 +19,7 @@ use tidelog_core::security::audit::changes::Change;
 use tidelog_core::{Error, Limit, limits};
 use tidelog_metadata::QueueChange;
 use tidelog_state::queue::SHARE_NAMESPACE_PREFIX;
-use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{CollectTree, ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
 
 pub use self::configs::CONFIG_DEFAULTS;
 pub(super) use self::configs::interpret;
@@ -60,7 +60,7 @@ impl Queues {
         let machine = cluster.machine();
         let queues = machine.queues().from_name(&QualifiedName::new(SHARE_NAMESPACE_PREFIX, ""));
         let queues = queues.take_while(|queue| queue.is_of_share_group());
-        let names: BTreeSet<_> = queues.map(|queue| &queue.group).collect();
+        let names: BTreeSet<_> = queues.map(|queue| &queue.group).collect_tree();
         let visible = names.into_iter().filter(|name| {
             self.session.may_list_kafka_group(name.as_str())
                 && coordinated_here(&cluster, name).is_some()

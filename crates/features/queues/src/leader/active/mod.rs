@@ -1,4 +1,15 @@
 //! One queue in its partition's dispatcher, and the operations on it.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `cursor` | reads ahead, and applies TTLs |
+//! | `lanes` | does that for a queue with priorities or a byte limit |
+//! | `length` | applies the length limits |
+//! | `leasing` | hands records to the waiting workers |
+//! | `tally` | counts the records that the queue has not reached |
+//! | `progress` | reports the counts |
+//! | `position` | starts, seeks, purges, exports and restores a queue |
+//! | `dying` | hands dying records to `dead_letters`, sets aside those that fail, and revives them |
 
 mod cursor;
 mod dying;

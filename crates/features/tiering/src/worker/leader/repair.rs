@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use tidelog_remote::{Folder, ObjectKind};
 use tidelog_state::archive::{Extent, ObjectId, Row};
-use tidelog_types::{ErrorCode, Offset};
+use tidelog_types::{ErrorCode, Offset, Tree};
 use tracing::info;
 
 use super::Leader;
@@ -129,7 +129,7 @@ impl Leader<'_> {
             manifest.push(row);
         }
         let is_kept = |id: &ObjectId| manifest.rows.iter().any(|row| row.id == *id);
-        let old_ids = BTreeSet::from_iter(known.iter().map(|row| row.id));
+        let old_ids = BTreeSet::from_items(known.iter().map(|row| row.id));
         let is_unchanged = manifest.rows.iter().all(|row| old_ids.contains(&row.id));
         if !damaged.is_empty() && damaged.iter().all(is_kept) && is_unchanged {
             return Ok(());
@@ -195,7 +195,7 @@ impl Leader<'_> {
 
     /// The data objects in the store that belong to this log, but are not among `known`.
     async fn unlisted_rows(&self, known: &[Row]) -> Result<Vec<Row>, StoreError> {
-        let known = BTreeSet::from_iter(known.iter().map(|row| row.id));
+        let known = BTreeSet::from_items(known.iter().map(|row| row.id));
         let partition = self.group().partition;
         let adopted_end = self.partition.archive().adopted.map_or(0, |(end, _)| end.0);
         let mut steps = Vec::new();

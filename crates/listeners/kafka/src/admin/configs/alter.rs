@@ -10,7 +10,7 @@ use tidelog_listener::kafka_admin::{
     Admin, ConfigChanges, ConfigType, IfOmitted, ScopedConfig, Target, in_rounds,
 };
 use tidelog_listener::{Error, invalid};
-use tidelog_types::ErrorCode;
+use tidelog_types::{CollectTree, ErrorCode};
 
 use super::broker_names::{broker_name, topic_name};
 use super::{Resource, TOPIC, groups};
@@ -234,7 +234,7 @@ fn new_value(config: &ScopedConfig, edit: &Edit<'_>) -> Result<Option<String>, E
         }
         (APPEND, Some(value)) => format!("{current},{value}"),
         (SUBTRACT, Some(value)) => {
-            let mut kept: BTreeSet<_> = items(&current).collect();
+            let mut kept: BTreeSet<_> = items(&current).collect_tree();
             items(value).for_each(|item| _ = kept.remove(item));
             Vec::from_iter(items(&current).filter(|item| kept.contains(item))).join(",")
         }

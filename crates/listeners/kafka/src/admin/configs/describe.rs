@@ -7,6 +7,7 @@ use tidelog_kafka_wire::messages::describe_configs::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use tidelog_listener::kafka_admin::{AdminView, ConfigType, ScopedConfig};
+use tidelog_types::CollectTree;
 
 use super::broker_names::broker_name;
 use super::broker_settings::{Setting, settings};
@@ -60,7 +61,7 @@ fn describe(
         _ => all_entries(view, requested)?,
     };
     // As in Kafka, an empty list of keys selects all configs, like a null one.
-    let keys: BTreeSet<_> = requested.configuration_keys.iter().flatten().collect();
+    let keys: BTreeSet<_> = requested.configuration_keys.iter().flatten().collect_tree();
     entries.retain(|entry| keys.is_empty() || keys.contains(&entry.name));
     Ok(entries)
 }
