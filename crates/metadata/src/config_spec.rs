@@ -242,12 +242,10 @@ const fn with_range(
     )
 }
 
+// The configs that other modules read by name.
 pub(crate) const LEADER_RACKS: &str = "leader.racks";
-
 pub(crate) const PARTITION_MAX_BYTES: &str = "partition.max.bytes";
-
 pub(crate) const QUEUE_PROTECTION: &str = tidelog_types::queue::PROTECTION_CONFIG;
-
 pub(crate) const UPLOAD_INTERVAL_MS: &str = "remote.upload.interval.ms";
 
 #[cfg(test)]

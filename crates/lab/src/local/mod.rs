@@ -225,13 +225,8 @@ fn free_broker_ports(brokers: u32) -> Result<Vec<BrokerPorts>, Error> {
     let host = Ipv4Addr::LOCALHOST;
     let of_broker =
         |&[client, internal, http]: &[u16; 3]| BrokerPorts { host, client, internal, http };
-    Ok(free_ports(3 * brokers as usize)
-        .map_err(Error::NoPorts)?
-        .as_chunks()
-        .0
-        .iter()
-        .map(of_broker)
-        .collect())
+    let ports = free_ports(3 * brokers as usize).map_err(Error::NoPorts)?;
+    Ok(ports.as_chunks().0.iter().map(of_broker).collect())
 }
 
 fn index(id: u32) -> usize {

@@ -4,36 +4,36 @@
 //! involves more than one table, such as which records retention spares for a queue. The tables and the
 //! commands are in the modules beside this one, which know nothing of the [`Machine`].
 
-pub(crate) mod admission;
-pub(crate) mod assignment;
+mod admission;
+mod assignment;
 mod balancer;
-pub(crate) mod diff;
-pub(crate) mod dispatch;
+mod diff;
+mod dispatch;
 pub(crate) mod features;
-pub(crate) mod key_placement;
-pub(crate) mod leaders;
+mod key_placement;
+mod leaders;
 pub(crate) mod legacy;
-pub(crate) mod mirror_schema_ids;
-pub(crate) mod mirror_seeds;
+mod mirror_schema_ids;
+mod mirror_seeds;
 mod mirrors;
 mod move_reports;
-pub(crate) mod moves;
-pub(crate) mod queue_protection;
-pub(crate) mod queue_readers;
-pub(crate) mod queue_upgrade;
+mod moves;
+mod queue_protection;
+mod queue_readers;
+mod queue_upgrade;
 mod queues;
-pub(crate) mod racks;
-pub(crate) mod registry;
-pub(crate) mod replay;
-pub(crate) mod reports;
-pub(crate) mod restore;
+mod racks;
+mod registry;
+mod replay;
+mod reports;
+mod restore;
 mod routes;
 mod schemas;
-pub(crate) mod size_limit;
+mod size_limit;
 pub(crate) mod snapshot;
 mod tier_policy;
 mod tiering;
-pub(crate) mod topics;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
