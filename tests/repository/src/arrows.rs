@@ -52,6 +52,7 @@ const RUNTIME: &[&str] = &["tokio", "tokio-stream", "tonic", "prost", "futures-u
 struct Manifest {
     /// The path below `crates`, such as `base/types`.
     path: String,
+    /// The folder's own name, with a prefix for the admin commands.
     folder: String,
     table: toml::Table,
 }
@@ -60,7 +61,8 @@ impl Manifest {
     fn all() -> Vec<Self> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let read = |folder: PathBuf| {
-            let name = folder.file_name().unwrap().to_str().unwrap().to_owned();
+            let prefix = if folder.parent().unwrap().ends_with("admin") { "admin-" } else { "" };
+            let name = format!("{prefix}{}", folder.file_name().unwrap().display());
             let path =
                 folder.strip_prefix(root.join("crates")).map(|path| path.display().to_string());
             let table = fs::read_to_string(folder.join("Cargo.toml")).unwrap().parse().unwrap();
