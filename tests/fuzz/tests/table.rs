@@ -22,7 +22,7 @@ const ELSEWHERE: [&str; 9] = [
 ];
 
 /// Exceptions to [`ELSEWHERE`] that do decode files.
-const HERE: [&str; 2] = ["admin/src/backup", "terminal/src/record/json.rs"];
+const HERE: [&str; 2] = ["admin/transfer/src/backup", "terminal/src/record/json.rs"];
 
 /// Matches a function signature. A function that takes bytes and can fail counts as a decoder.
 const DECODER: &str = r"fn\s+(\w+)\s*(?:<[^(]*>)?\s*\(((?:[^()]|\([^()]*\))*)\)\s*->\s*([^{;]+)";
