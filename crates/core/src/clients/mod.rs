@@ -180,12 +180,9 @@ impl Connection {
     fn client_name(&self) -> ClientName {
         match self.caller.locked().as_deref() {
             Some(Caller { principal: Principal::User(name), .. }) => ClientName::User(name.clone()),
-            caller => ClientName::anonymous(self.host, caller.map_or("", |it| &it.client_id)),
+            Some(caller) => ClientName::anonymous(self.host, &caller.client_id),
+            None => ClientName::Unknown { host: self.host },
         }
-    }
-
-    fn has_caller(&self) -> bool {
-        self.caller.locked().is_some()
     }
 
     const fn number(&self) -> u64 {

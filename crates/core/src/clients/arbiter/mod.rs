@@ -242,13 +242,15 @@ impl Arbiter {
     }
 }
 
-/// A connection that has not logged in cannot make the broker close another.
-fn tally((_, connections): &Client, limit: Limit) -> Tally {
+/// A connection that has not logged in cannot make the broker close another. The client's name decides
+/// that, because a connection that logs in during the round would otherwise compete with its own client.
+fn tally((name, connections): &Client, limit: Limit) -> Tally {
+    let is_known = !matches!(name, ClientName::Unknown { .. });
     connections.iter().fold(Tally::default(), |sum, connection| {
         let lack = connection.account().take_lack(limit);
         Tally {
             held: sum.held + connection.account().held(limit),
-            lack: if lack > 0 && connection.has_caller() { sum.lack.max(lack) } else { sum.lack },
+            lack: if is_known { sum.lack.max(lack) } else { sum.lack },
         }
     })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::Arbiter;
+use super::{Arbiter, tally};
 use crate::auth::{Caller, Principal};
 use crate::clients::{Clients, Connection};
 use crate::limits::fair::Sharing;
@@ -39,9 +39,7 @@ impl Bench {
 
     fn connect(&self, client_id: &str) -> Arc<Connection> {
         let connection = self.clients.add(0, Default::default(), self.memory.for_connection());
-        let mut caller = Caller::new(Principal::Anonymous, Endpoint::Client);
-        caller.client_id = client_id.to_owned();
-        connection.set_caller(&Arc::new(caller));
+        log_in(&connection, client_id);
         connection
     }
 
@@ -69,6 +67,26 @@ impl Bench {
         self.log.report(self.limit, None);
         let warnings = self.log.warnings(1);
         assert!(warnings[0].contains("the largest holder was client \"hog-\""), "{warnings:?}");
+    }
+}
+
+fn log_in(connection: &Connection, client_id: &str) {
+    let mut caller = Caller::new(Principal::Anonymous, Endpoint::Client);
+    caller.client_id = client_id.to_owned();
+    connection.set_caller(&Arc::new(caller));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_logs_in_during_a_round_does_not_compete_with_its_own_client() {
+    for mut bench in Bench::each(|_| true) {
+        bench.fill();
+        let late = bench.clients.add(0, Default::default(), bench.memory.for_connection());
+        assert!(bench.pool.reserve(late.account(), 8).is_none());
+        let clients = Vec::from_iter(bench.clients.by_client());
+        log_in(&late, "hog-0");
+        for client in &clients {
+            assert_eq!(tally(client, bench.limit).lack, 0, "{:?}", bench.limit);
+        }
     }
 }
 

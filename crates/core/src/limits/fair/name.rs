@@ -13,7 +13,14 @@ const RANDOM_CHARS_MIN: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ClientName {
     User(String),
-    Anonymous { host: Option<IpAddr>, id: String },
+    Anonymous {
+        host: Option<IpAddr>,
+        id: String,
+    },
+    /// The connections from one address that have not yet said who they are.
+    Unknown {
+        host: Option<IpAddr>,
+    },
 }
 
 impl ClientName {
@@ -38,6 +45,8 @@ impl fmt::Display for ClientName {
             Self::User(name) => write!(f, "user {name:?}"),
             Self::Anonymous { host: Some(host), id } => write!(f, "client {id:?} at {host}"),
             Self::Anonymous { host: None, id } => write!(f, "client {id:?}"),
+            Self::Unknown { host: Some(host) } => write!(f, "an unidentified client at {host}"),
+            Self::Unknown { host: None } => write!(f, "an unidentified client"),
         }
     }
 }
