@@ -224,7 +224,7 @@ impl Admin {
     /// metadata counts only if no other responds.
     ///
     /// # Errors
-    /// If no broker responds.
+    /// If no broker responds, or if a broker of an older release fails the check for a pending upgrade.
     pub async fn health(&self) -> Result<Health, Error> {
         let uninformed = Arc::new(OnceLock::new());
         let send = |channel| {

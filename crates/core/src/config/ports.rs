@@ -22,7 +22,8 @@ const BLOCK: u16 = 50;
 const BLOCKS_MAX: usize = 200;
 
 /// Returns `count` ports that are currently free on 127.0.0.1. No other process that calls this
-/// function gets them while this one runs, and this one gets 10,000 others first.
+/// function gets them while this one runs. This process gets a port again only after 10,000 others, or
+/// after all its own if other processes have reserved the rest.
 ///
 /// # Errors
 /// Fails if too few ports are free.

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use tidelog_core::config::ports::listen_once;
 use tidelog_text::Endpoint;
 
-use super::{Error, LocalCluster, free_ports};
+use super::{Error, LocalCluster, find_ports};
 
 /// The brokers' ports for one protocol, and a note for the user about each one that is not the default.
 pub(super) struct Ports {
@@ -28,9 +28,7 @@ impl FrontEnds {
     /// broker the next one.
     pub(super) fn choose(nodes: usize, any_free: bool) -> Result<Self, Error> {
         let ports = |protocol, first: u16, nodes| match any_free {
-            true => {
-                Ok(Ports { ports: free_ports(nodes).map_err(Error::NoPorts)?, notes: Vec::new() })
-            }
+            true => Ok(Ports { ports: find_ports(nodes)?, notes: Vec::new() }),
             false => Ports::preferring(protocol, (first..).take(nodes)),
         };
         Ok(Self {
@@ -107,7 +105,7 @@ impl Ports {
                 ports.push(port);
                 continue;
             }
-            let free = free_ports(1).map_err(Error::NoPorts)?[0];
+            let free = find_ports(1)?[0];
             ports.push(free);
             notes.push(format!(
                 "port {port} is in use, so broker {id} serves {protocol} on port {free}"
@@ -130,7 +128,7 @@ mod tests {
     #[test]
     fn a_port_in_use_is_replaced_with_a_note() {
         let other = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (free, taken) = (free_ports(1).unwrap()[0], other.local_addr().unwrap().port());
+        let (free, taken) = (find_ports(1).unwrap()[0], other.local_addr().unwrap().port());
         let Ports { ports, notes } = Ports::preferring("Kafka", [free, taken]).unwrap();
         assert_eq!(ports[0], free);
         assert!(![free, taken].contains(&ports[1]), "{ports:?}");

@@ -113,11 +113,8 @@ impl LocalCluster {
     /// Fails if there are too few free ports or a file cannot be written.
     pub fn join(&mut self) -> Result<u32, Error> {
         let seeds = self.setup.ports.clone();
-        let kafka_port = if self.kafka_bootstrap().is_empty() {
-            None
-        } else {
-            free_ports(1).map_err(Error::NoPorts)?.pop()
-        };
+        let kafka_port =
+            if self.kafka_bootstrap().is_empty() { None } else { find_ports(1)?.pop() };
         self.setup.ports.extend(free_broker_ports(1)?);
         let id = self.setup.ports.len() as u32;
         self.brokers.push(Broker::join(id, &self.setup, kafka_port, &seeds)?);
@@ -220,12 +217,16 @@ impl LocalCluster {
     }
 }
 
+fn find_ports(count: usize) -> Result<Vec<u16>, Error> {
+    free_ports(count).map_err(Error::NoPorts)
+}
+
 /// Finds three free ports for each of `brokers` brokers.
 fn free_broker_ports(brokers: u32) -> Result<Vec<BrokerPorts>, Error> {
     let host = Ipv4Addr::LOCALHOST;
     let of_broker =
         |&[client, internal, http]: &[u16; 3]| BrokerPorts { host, client, internal, http };
-    let ports = free_ports(3 * brokers as usize).map_err(Error::NoPorts)?;
+    let ports = find_ports(3 * brokers as usize)?;
     Ok(ports.as_chunks().0.iter().map(of_broker).collect())
 }
 

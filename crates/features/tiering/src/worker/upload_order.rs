@@ -5,7 +5,8 @@
 //! manifests. Uploads of records never wait for that, so queues that dead-letter into each other cannot
 //! deadlock.
 //!
-//! This module and `calls::flush` call each other, because the flush of a queue flushes its targets.
+//! This module and `calls::flush` call each other, because flushing a queue first flushes its
+//! dead-letter topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -264,13 +264,13 @@ impl Node {
         let copied = self.append_all(log, Vec::new(), reading, space).await?;
         space.resize(0)?;
         self.forget_before(log, first).await?;
-        let mended = self.scrub_and_repair(log, &voters.iter().copied().collect_tree()).await;
-        if matches!(&mended, Err(RepairError::GivenUp(_))) {
+        let repaired = self.scrub_and_repair(log, &voters.iter().copied().collect_tree()).await;
+        if matches!(&repaired, Err(RepairError::GivenUp(_))) {
             // The other replicas have deleted the start of a corrupt segment, so it cannot be
             // repaired. Discard the local log, so that the next attempt copies all of it again.
             self.discard(log).await?;
         }
-        mended?;
+        repaired?;
         let (whole, group) = (Arc::clone(log), log.group());
         self.shared.blocking(move || whole.finish_salvage()).await??;
         self.shared.scrubber.counters.repaired();
