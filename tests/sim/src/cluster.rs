@@ -40,6 +40,9 @@ pub(crate) const GRPC_PORT: u16 = 7071;
 /// The port of each broker's listener for other brokers.
 pub(crate) const INTERNAL_PORT: u16 = 7171;
 
+/// The port of each broker's metrics.
+pub(crate) const HTTP_PORT: u16 = 8071;
+
 /// The name of the host on which the clients run.
 pub(crate) const CLIENTS: &str = "clients";
 
@@ -299,7 +302,7 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Config {
     for (listener, port) in [
         (&mut listener.client, GRPC_PORT),
         (&mut listener.internal, INTERNAL_PORT),
-        (&mut listener.http, 8071),
+        (&mut listener.http, HTTP_PORT),
     ] {
         listener.bind = at("0.0.0.0", port);
         listener.advertised = Some(at(&host(id), port));

@@ -37,6 +37,8 @@ pub(crate) struct TracedDisk {
     capacity: Arc<AtomicU64>,
     /// Whether the broker learns that size.
     is_size_known: Arc<AtomicBool>,
+    /// Whether the disk can create no more files and folders.
+    lacks_inodes: Arc<AtomicBool>,
     /// The free bytes to which each sample resets the disk, or 0.
     pinned: Arc<AtomicU64>,
     /// For how long the disk has been below `storage.free_min`.
@@ -71,6 +73,7 @@ impl TracedDisk {
             flipped,
             capacity,
             is_size_known,
+            lacks_inodes: Arc::default(),
             pinned,
             low_for,
             trace,
@@ -169,6 +172,18 @@ impl TracedDisk {
     /// Injects I/O errors.
     pub(crate) fn fail(&self, fault: Fault) {
         self.disk.fail(fault);
+    }
+
+    /// Makes the creation of every further file and folder fail for lack of space.
+    pub(crate) fn use_up_inodes(&self) {
+        self.lacks_inodes.store(true, Ordering::Relaxed);
+    }
+
+    fn take_inode(&self) -> io::Result<()> {
+        match self.lacks_inodes.load(Ordering::Relaxed) {
+            true => Err(io::ErrorKind::StorageFull.into()),
+            false => Ok(()),
+        }
     }
 
     /// Limits the free space to `bytes`.
@@ -292,7 +307,9 @@ impl Disk for TracedDisk {
         let opened = || self.disk.open(path, open);
         let what = format!("open {open:?}");
         let file = match open {
-            Open::Create => self.change(&what, path, opened)?,
+            Open::Create => {
+                self.change(&what, path, || self.take_inode().and_then(|()| opened()))?
+            }
             Open::Write | Open::Read => self.done(&what, path, opened())?,
         };
         Ok(Arc::new(TracedFile { file, path: path.to_owned(), disk: self.clone() }))
@@ -307,7 +324,7 @@ impl Disk for TracedDisk {
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.change("mkdir", dir, || self.disk.create_dir(dir))
+        self.change("mkdir", dir, || self.take_inode().and_then(|()| self.disk.create_dir(dir)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -17,7 +17,7 @@
 //! 4. The `invariants` are checked against the history, the trace and the disks.
 //!
 //! `application` is a separate scenario, in which the brokers are healthy and the Rust client's
-//! application and network are not.
+//! application and network are not. In `healing`, the faults never end.
 //!
 //! A run with too few acks or faults is *void*: it violated nothing, but is inconclusive.
 //! `canaries` injects known bugs to show that the invariants can fail, and `report` runs all checks
@@ -35,6 +35,7 @@ mod faults;
 mod figures;
 mod flusher;
 mod grouping;
+mod healing;
 mod history;
 mod hooks;
 mod index_store;

@@ -56,6 +56,17 @@ pub(crate) struct Roster {
 }
 
 impl Roster {
+    /// A schedule in which no broker leaves.
+    pub(crate) const fn of_joins(joins: BTreeMap<u32, Duration>) -> Self {
+        Self {
+            joins,
+            leaves: Vec::new(),
+            leaves_from: Duration::ZERO,
+            calls_off_max: 0,
+            after: After::Off,
+        }
+    }
+
     /// Derives the schedule for `seed`, if it has one. Faults are active between `from` and `heal`.
     pub(crate) fn draw(seed: u64, brokers: u32, from: Duration, heal: Duration) -> Option<Self> {
         let mut dice = Dice::new(seed, "roster");

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
-use clap::Parser;
+use clap::{ArgGroup, Parser};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -18,6 +18,7 @@ use tidelog_types::canary::{Canary, plant};
 
 use crate::application;
 use crate::canaries;
+use crate::healing;
 use crate::history::{Shared, Violation};
 use crate::logs;
 use crate::plan::Plan;
@@ -29,6 +30,7 @@ use crate::workloads;
 
 /// Run a deterministic cluster simulation from a seed
 #[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("focus").conflicts_with_all(["canaries", "report"]))]
 struct Arguments {
     #[command(flatten)]
     what: What,
@@ -42,40 +44,43 @@ struct Arguments {
     #[arg(long, requires = "seed")]
     no_kafka: bool,
     /// Give every seed a queue, in place of its groups, transactions and other optional workloads
-    #[arg(long, conflicts_with_all = ["canaries", "report"])]
+    #[arg(long, group = "focus")]
     only_queues: bool,
     /// Like --only-queues, for conditional appends and reads by key
-    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues"])]
+    #[arg(long, group = "focus")]
     only_keys: bool,
     /// Like --only-queues, for a queue whose topic also has transactions, retention and more
-    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys"])]
+    #[arg(long, group = "focus")]
     only_combined: bool,
     /// Like --only-queues, for a second cluster with a mirror, a failover and a failback
-    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys", "only_combined", "replace", "every_workload"])]
+    #[arg(long, group = "focus")]
     only_mirror: bool,
     /// Like --only-queues, for tiered topics on a faulty object store, and a restore of the cluster
-    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys", "only_combined", "only_mirror", "replace", "every_workload"])]
+    #[arg(long, group = "focus")]
     only_tiering: bool,
     /// Like --only-queues, for compacted topics, some with transactions, tiering or a replaced broker
-    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "replace", "every_workload"])]
+    #[arg(long, group = "focus", conflicts_with = "calm")]
     only_compaction: bool,
     /// Run the Rust client under a difficult application and network, on healthy brokers
-    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "replace", "every_workload"])]
+    #[arg(long, group = "focus", conflicts_with = "calm")]
     only_application: bool,
     /// Run the balancer with 3 to 12 brokers, finite disks, uneven racks and a growing topic
-    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "only_application", "replace", "every_workload"])]
+    #[arg(long, group = "focus", conflicts_with = "calm")]
     only_balancer: bool,
     /// Like --only-queues, for Kafka producers that a partition evicts, or whose topic is recreated
-    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "only_application", "only_balancer", "replace", "every_workload"])]
+    #[arg(long, group = "focus")]
     only_forgotten: bool,
     /// Corrupt an acked last write on one broker, while the only other broker that has it is down
-    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined", "only_mirror", "only_tiering", "only_compaction", "only_application", "only_balancer", "only_forgotten", "replace", "every_workload"])]
+    #[arg(long, group = "focus", conflicts_with = "calm")]
     only_torn: bool,
+    /// Inject faults that never end, and check that the cluster heals and reports the truth
+    #[arg(long, group = "focus", conflicts_with = "calm")]
+    only_healing: bool,
     /// Wipe a disk in every seed, and replace that broker under further faults
-    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined"])]
+    #[arg(long, group = "focus", conflicts_with = "calm")]
     replace: bool,
     /// Fail unless each workload and scenario occurs in a seed that is not void
-    #[arg(long, requires = "seeds", conflicts_with_all = ["only_queues", "only_keys", "only_combined"])]
+    #[arg(long, requires = "seeds", conflicts_with = "focus")]
     every_workload: bool,
     /// Print the plan only on a violation, and omit network and disk operations from the trace
     #[arg(long, conflicts_with = "seeds")]
@@ -142,6 +147,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = flag.or(arguments.only_balancer.then_some("--only-balancer"));
     let flag = flag.or(arguments.only_forgotten.then_some("--only-forgotten"));
     let flag = flag.or(arguments.only_torn.then_some("--only-torn"));
+    let flag = flag.or(arguments.only_healing.then_some("--only-healing"));
     let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     outcome.tell();
@@ -182,13 +188,19 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_forgotten_producers();
     } else if arguments.only_torn {
         plan.focus_on_torn_tails();
+    } else if arguments.only_healing {
+        plan.focus_on_healing();
     } else if arguments.replace {
         plan.add_replacement();
     }
     let history = Shared::default();
     end_at_a_panic(seed, &plan, &history, &trace, arguments.trace.clone());
     let clocks = mad_turmoil::time::SimClocksGuard::init();
-    let run = if arguments.only_application { application::run } else { simulation::run };
+    let run = match (arguments.only_application, arguments.only_healing) {
+        (true, _) => application::run,
+        (_, true) => healing::run,
+        _ => simulation::run,
+    };
     let verdict = run(&plan, &trace, &history);
     drop(clocks);
 

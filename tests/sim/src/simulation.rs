@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use turmoil::Sim;
 
-use crate::application::FINISHED;
 use crate::cluster::{CLIENTS, Machine, Storms};
 use crate::combined::ACCOUNTED;
 use crate::faults::{Injector, Kind};
@@ -56,6 +55,9 @@ const FAULTS_MIN: u32 = 3;
 /// The counter of Raft groups whose torn-tail wait postponed a check.
 pub(crate) const EXCUSED_WAITS: &str = "excused waits";
 
+/// A counter's name, and its least value in a conclusive run.
+type Work = (&'static str, u64);
+
 /// The statistics of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
@@ -98,21 +100,26 @@ pub(crate) struct Report {
     has_only_keys: bool,
     has_only_combined: bool,
     forgets_producers: bool,
-    /// The scenario and the counters of a run with `--only-application`.
-    application: Option<(String, Figures)>,
+    /// For a separate scenario: its description, its counters, and the counter of its work.
+    scenario: Option<(String, Figures, Work)>,
     simulated: Duration,
 }
 
 impl Report {
-    pub(crate) fn of_application(scenario: String, figures: Figures, simulated: Duration) -> Self {
-        Self { application: Some((scenario, figures)), simulated, ..Self::default() }
+    pub(crate) fn of_scenario(
+        scenario: String,
+        figures: Figures,
+        work: Work,
+        simulated: Duration,
+    ) -> Self {
+        Self { scenario: Some((scenario, figures, work)), simulated, ..Self::default() }
     }
 
     /// Returns why the run is void (inconclusive), if it is.
     pub(crate) fn void(&self) -> Option<String> {
-        if let Some((_, figures)) = &self.application {
-            let has_few = figures.get(FINISHED).unwrap_or(0) < MESSAGES_MIN;
-            return has_few.then(|| "too few records".to_owned());
+        if let Some((_, figures, (work, least))) = &self.scenario {
+            let has_few = figures.get(work).unwrap_or(0) < *least;
+            return has_few.then(|| format!("too few {work}"));
         }
         let fired: u32 = self.fired.values().sum();
         let why = |few: bool, what: &str| few.then(|| format!("too few {what}"));
@@ -129,7 +136,7 @@ impl Report {
 impl Report {
     /// Converts the statistics to counters that can be summed over runs.
     pub(crate) fn figures(&self) -> Figures {
-        if let Some((_, figures)) = &self.application {
+        if let Some((_, figures, _)) = &self.scenario {
             return figures.clone();
         }
         let mut figures = self.kafka.clone();
@@ -177,9 +184,9 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { acked, read, fired, changes, to_join, to_leave, worst_days, simulated, .. } =
             self;
-        if let Some((scenario, figures)) = &self.application {
-            let finished = figures.get(FINISHED).unwrap_or(0);
-            return write!(f, "{scenario}, {finished} {FINISHED} in {simulated:?}");
+        if let Some((scenario, figures, (work, _))) = &self.scenario {
+            let count = figures.get(work).unwrap_or(0);
+            return write!(f, "{scenario}, {count} {work} in {simulated:?}");
         }
         write!(f, "{acked} acked, {read} read, faults {fired:?}")?;
         if let Some(acked) = self.kafka.get("Kafka records acked") {
@@ -297,7 +304,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         has_only_keys: plan.has_only_keys,
         has_only_combined: plan.has_only_combined,
         forgets_producers: plan.forgets_producers,
-        application: None,
+        scenario: None,
         excused_waits: history.torn_tail_waits.count(),
         workloads: workloads::of(plan),
         simulated: sim.elapsed(),

@@ -50,7 +50,7 @@ use crate::tiering::SimStore;
 use crate::trace::Trace;
 
 /// The counter of the records that the service has finished.
-pub(crate) const FINISHED: &str = "records finished by the application";
+const FINISHED: &str = "records finished by the application";
 
 const TOPIC: &str = "orders";
 const OUTPUT: &str = "invoices";
@@ -89,9 +89,10 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
     if let Err(err) = sim.run() {
         history.violated("calls_end_in_time", err.to_string());
     }
-    let report = Report::of_application(
+    let report = Report::of_scenario(
         scenario.to_string(),
         world.ledger.figures(&scenario),
+        (FINISHED, 30),
         sim.elapsed(),
     );
     Verdict { violations: history.lock().violations.clone(), report }

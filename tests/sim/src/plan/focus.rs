@@ -7,7 +7,8 @@ use crate::balancing::Estate;
 use crate::cluster::REPLICAS;
 use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
-use crate::roster::{After, Roster};
+use crate::healing;
+use crate::roster::Roster;
 
 impl Plan {
     /// Keeps only three healthy brokers. `application` draws its own load and faults.
@@ -16,6 +17,13 @@ impl Plan {
         (self.brokers, self.replicas, self.roster, self.replacement) = (3, REPLICAS, None, None);
         (self.queues, self.moves, self.racks, self.tiering) = (false, false, false, false);
         (self.probe, self.faults) = (Duration::from_millis(250), Vec::new());
+    }
+
+    /// Keeps three brokers, and the spares that `healing` starts. It draws its own load and faults.
+    pub(crate) fn focus_on_healing(&mut self) {
+        self.focus_on_application();
+        let spares = (1..=healing::spares(self.seed)).map(|spare| (self.brokers + spare, self.end));
+        self.roster = Some(Roster::of_joins(spares.collect()));
     }
 
     /// Leaves an acked record intact on only one of three disks, and keeps that broker down while the
@@ -108,13 +116,8 @@ impl Plan {
         // A broker that joins when the load ends is balanced with constant inputs.
         let mut join =
             |id| (id, if dice.percent(25) { self.end } else { FAULTS_FROM + dice.ms(0..span_ms) });
-        self.roster = Some(Roster {
-            joins: (self.brokers + 1..=machines).map(&mut join).collect(),
-            leaves: Vec::new(),
-            leaves_from: FAULTS_FROM,
-            calls_off_max: 0,
-            after: After::Off,
-        });
+        self.roster =
+            Some(Roster::of_joins((self.brokers + 1..=machines).map(&mut join).collect()));
         let estate = Estate::draw(self.seed, self.brokers, machines);
         // This decides whether the operator's moves, drains and rebalances are among the faults.
         self.moves = dice.percent(25);
