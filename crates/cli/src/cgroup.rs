@@ -13,15 +13,17 @@ pub(crate) fn memory_limit() -> Option<u64> {
 fn lowest_limit(groups: &str, mount: &Path) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-        let (root, file) = match controllers {
-            "" => (mount.to_owned(), "memory.max"),
+        let (root, files): (_, &[&str]) = match controllers {
+            // Above `memory.high`, the kernel throttles the process almost to a halt.
+            "" => (mount.to_owned(), &["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                (mount.join("memory"), "memory.limit_in_bytes")
+                (mount.join("memory"), &["memory.limit_in_bytes"])
             }
             _ => return None,
         };
         // In a container, the path may not exist, because the container's group is mounted as the root.
-        let limits = Path::new(path).ancestors().map(|group| root.join(group).join(file));
+        let groups = Path::new(path).ancestors().map(|group| root.join(group));
+        let limits = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
         limits.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse::<u64>().ok()).min()
     };
     groups.lines().filter_map(limit_of).min()
@@ -48,6 +50,7 @@ mod tests {
         assert_eq!(limit("0::/a/b\n", &files), Some(4_096));
         assert_eq!(limit("0::/\n", &[("memory.max", "8192\n")]), Some(8_192));
         assert_eq!(limit("0::/\n", &[("memory.max", "max\n")]), None);
+        assert_eq!(limit("0::/\n", &[("memory.max", "8192"), ("memory.high", "64")]), Some(64));
     }
 
     #[test]

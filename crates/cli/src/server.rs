@@ -94,7 +94,7 @@ pub(crate) fn run_process<'a>(
     memory_fit: Option<MemoryFit>,
     serve: impl FnOnce(Arc<dyn LogFilter>) -> LocalBoxFuture<'a, Result<ExitCode, Failure>>,
 ) -> Result<ExitCode, Failure> {
-    let filter = logging::install(log).map_err(Failure::new)?;
+    let (filter, _last_lines) = logging::install(log).map_err(Failure::new)?;
     if let Some(level) = log_level {
         filter.set(level).map_err(Failure::usage)?;
     }

@@ -125,6 +125,9 @@ pub trait LogFilter: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// A one-line message if the filter is invalid.
     fn set(&self, filter: &str) -> Result<String, String>;
+
+    /// How many lines were dropped because the log's reader did not keep up.
+    fn dropped_lines(&self) -> usize;
 }
 
 /// Creates `dir` and its ancestors, and syncs the parent of each new directory. Otherwise a power

@@ -5,6 +5,7 @@ mod escape;
 
 use std::io::IsTerminal;
 use std::sync::Arc;
+use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
 
 use tracing::Subscriber;
 use tracing_subscriber::filter::EnvFilter;
@@ -34,15 +35,23 @@ const PARTS: [&str; 15] = [
     "listener", "amqp", "console", "grpc", "kafka", "sqs",
 ];
 
+/// While stderr is stalled, this many lines wait. Later ones are dropped, so that the broker keeps serving.
+const BUFFERED_LINES_MAX: usize = 10_000;
+
 /// Installs the global logger, which writes to stderr, and calls [`report_panics`]. Returns a handle
-/// that changes the log filter.
+/// that changes the log filter, and a guard that writes the last lines when it is dropped.
 ///
 /// # Errors
 /// When the process already has a logger.
-pub fn install(config: &LogConfig) -> Result<Arc<dyn LogFilter>, String> {
+pub fn install(config: &LogConfig) -> Result<(Arc<dyn LogFilter>, WorkerGuard), String> {
     let filter = parse(config.level.word())?;
     let (filter, handle) = reload::Layer::new(filter);
-    let stderr = || WithTopicNames(std::io::stderr());
+    let (writer, guard) = NonBlockingBuilder::default()
+        .buffered_lines_limit(BUFFERED_LINES_MAX)
+        .thread_name("log")
+        .finish(std::io::stderr());
+    let dropped = writer.error_counter();
+    let stderr = move || WithTopicNames(writer.clone());
     let lines: Box<dyn Layer<_> + Send + Sync> = match config.format {
         LogFormat::Text => Box::new(text_layer(std::io::stderr().is_terminal(), stderr)),
         LogFormat::Json => Box::new(fmt::layer().json().flatten_event(true).with_writer(stderr)),
@@ -54,7 +63,7 @@ pub fn install(config: &LogConfig) -> Result<Arc<dyn LogFilter>, String> {
         .try_init()
         .map_err(|err| err.to_string())?;
     report_panics();
-    Ok(Arc::new(Handle(handle)))
+    Ok((Arc::new(Handle { filter: handle, dropped }), guard))
 }
 
 /// The text format: one line per event, whatever its fields contain.
@@ -67,14 +76,22 @@ where
 }
 
 #[derive(Debug)]
-struct Handle(reload::Handle<EnvFilter, Registry>);
+struct Handle {
+    filter: reload::Handle<EnvFilter, Registry>,
+    dropped: ErrorCounter,
+}
 
 impl LogFilter for Handle {
     fn set(&self, filter: &str) -> Result<String, String> {
         let next = parse(filter)?;
-        let previous = self.0.with_current(ToString::to_string).map_err(|err| err.to_string())?;
-        self.0.reload(next).map_err(|err| err.to_string())?;
+        let previous =
+            self.filter.with_current(ToString::to_string).map_err(|err| err.to_string())?;
+        self.filter.reload(next).map_err(|err| err.to_string())?;
         Ok(previous)
+    }
+
+    fn dropped_lines(&self) -> usize {
+        self.dropped.dropped_lines()
     }
 }
 
