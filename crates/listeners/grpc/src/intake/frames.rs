@@ -10,15 +10,44 @@ const HEAD_BYTES: usize = 9;
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 
-/// The memory of a buffered `DATA` frame, with its place in HTTP/2's queue.
-pub(super) const fn data_cost(length: usize) -> usize {
-    if length == 0 { 0 } else { length + 256 }
+/// The memory of a frame's place in HTTP/2's queue. A shorter frame counts as small.
+pub(super) const FRAME_OVERHEAD: usize = 256;
+
+/// What buffered `DATA` frames cost.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Cost {
+    pub(super) bytes: usize,
+    pub(super) small_frames: usize,
+}
+
+impl Cost {
+    pub(super) const ALL: Self = Self { bytes: usize::MAX, small_frames: usize::MAX };
+
+    pub(super) fn of_frame(length: usize) -> Self {
+        match length {
+            0 => Self::default(),
+            _ => Self {
+                bytes: length + FRAME_OVERHEAD,
+                small_frames: usize::from(length < FRAME_OVERHEAD),
+            },
+        }
+    }
+
+    pub(super) const fn add(&mut self, other: Self) {
+        self.bytes += other.bytes;
+        self.small_frames += other.small_frames;
+    }
+
+    pub(super) const fn subtract(&mut self, other: Self) {
+        self.bytes = self.bytes.saturating_sub(other.bytes);
+        self.small_frames = self.small_frames.saturating_sub(other.small_frames);
+    }
 }
 
 /// The frames that one read has completed.
 #[derive(Debug, Default)]
 pub(super) struct Completed {
-    pub(super) data_bytes: usize,
+    pub(super) data: Cost,
     pub(super) has_headers: bool,
 }
 
@@ -68,7 +97,7 @@ impl FrameScanner {
                 let completed = completed.get_or_insert_default();
                 let [_, _, _, kind, ..] = self.head;
                 completed.has_headers |= kind == HEADERS;
-                completed.data_bytes += if kind == DATA { data_cost(self.arriving()) } else { 0 };
+                completed.data.add(Cost::of_frame(if kind == DATA { self.arriving() } else { 0 }));
                 self.head_bytes = 0;
             }
         }

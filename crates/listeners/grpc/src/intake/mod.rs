@@ -31,13 +31,16 @@ use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
 use tonic::body::Body;
 
-use self::frames::{FrameScanner, data_cost};
+use self::frames::{Cost, FRAME_OVERHEAD, FrameScanner};
 
 /// The length of the preface that an HTTP/2 client sends first (RFC 9113, 3.4).
 pub(crate) const PREFACE_BYTES: usize = 24;
 
 /// A frame up to this size, and this much unread data, are part of a connection's own cost.
 const FREE_BYTES: usize = 8 << 10;
+
+/// The h2 crate closes a connection whose unread small frames have an overhead of half its window.
+const SMALL_FRAMES_MAX: usize = limits::CONNECTION_WINDOW_BYTES as usize / 4 / FRAME_OVERHEAD;
 
 /// How long a new call may take to reach [`Unread::count`]. Until then it may have unread data.
 const CALL_START_MAX: Duration = Duration::from_secs(1);
@@ -46,7 +49,7 @@ const CALL_START_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Unread {
     shared: Arc<ClientMemory>,
-    bytes: Mutex<(usize, Reservation)>,
+    cost: Mutex<(Cost, Reservation)>,
     /// The calls that may have data to read.
     undrained: AtomicUsize,
     socket: AtomicWaker,
@@ -54,10 +57,10 @@ pub(crate) struct Unread {
 
 impl Unread {
     pub(crate) fn new(shared: &Arc<ClientMemory>) -> Arc<Self> {
-        let bytes = Mutex::new((0, shared.hold_anyway(0)));
+        let cost = Mutex::new((Cost::default(), shared.hold_anyway(0)));
         Arc::new(Self {
             shared: Arc::clone(shared),
-            bytes,
+            cost,
             undrained: AtomicUsize::new(0),
             socket: AtomicWaker::new(),
         })
@@ -74,25 +77,26 @@ impl Unread {
         Body::new(CountedBody { body, call })
     }
 
-    fn add(&self, added: usize) -> io::Result<()> {
-        let (bytes, memory) = &mut *self.bytes.locked();
-        *bytes += added;
+    fn add(&self, added: Cost) -> io::Result<()> {
+        let (cost, memory) = &mut *self.cost.locked();
+        cost.add(added);
         self.shared
-            .resize(memory, bytes.saturating_sub(FREE_BYTES))
+            .resize(memory, cost.bytes.saturating_sub(FREE_BYTES))
             .map_err(|error| io::Error::other(error.message))
     }
 
-    fn subtract(&self, read: usize) {
-        let (bytes, memory) = &mut *self.bytes.locked();
-        *bytes = bytes.saturating_sub(read);
-        memory.shrink_to(bytes.saturating_sub(FREE_BYTES));
+    fn subtract(&self, read: Cost) {
+        let (cost, memory) = &mut *self.cost.locked();
+        cost.subtract(read);
+        memory.shrink_to(cost.bytes.saturating_sub(FREE_BYTES));
         self.socket.wake();
     }
 
     /// Tiny frames take far more memory than window, so the window alone is no bound.
     fn must_pause(&self) -> bool {
-        let bytes = self.bytes.locked().0;
-        bytes > 2 * limits::CONNECTION_WINDOW_BYTES as usize
+        let Cost { bytes, small_frames } = self.cost.locked().0;
+        small_frames > SMALL_FRAMES_MAX
+            || bytes > 2 * limits::CONNECTION_WINDOW_BYTES as usize
             || (bytes > FREE_BYTES && self.shared.is_low())
     }
 }
@@ -134,7 +138,7 @@ impl Intake {
         if self.unread.undrained.load(Ordering::SeqCst) == 0
             && self.last_call.elapsed() > CALL_START_MAX
         {
-            self.unread.subtract(usize::MAX);
+            self.unread.subtract(Cost::ALL);
         }
         ready!(self.poll_ready(cx));
         if !self.withheld.is_empty() {
@@ -201,7 +205,7 @@ impl Intake {
         if completed.has_headers {
             self.last_call = Instant::now();
         }
-        self.unread.add(completed.data_bytes)
+        self.unread.add(completed.data)
     }
 }
 
@@ -257,7 +261,7 @@ impl HttpBody for CountedBody {
             Pin::new(body).poll_frame(&mut Context::from_waker(&Waker::from(Arc::clone(call))));
         if let Poll::Ready(Some(Ok(frame))) = &polled {
             call.set_undrained(true);
-            call.unread.subtract(frame.data_ref().map_or(0, |data| data_cost(data.len())));
+            call.unread.subtract(Cost::of_frame(frame.data_ref().map_or(0, Bytes::len)));
         }
         call.unread.undrained.fetch_sub(1, Ordering::SeqCst);
         polled

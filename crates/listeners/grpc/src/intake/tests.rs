@@ -59,9 +59,13 @@ fn the_count_does_not_depend_on_how_reads_split_the_frames() {
         let counted: usize = bytes
             .chunks(size)
             .filter_map(|read| scanner.scan(read))
-            .map(|completed| completed.data_bytes)
+            .map(|completed| completed.data.bytes)
             .sum();
-        assert_eq!((counted, scanner.arriving()), (data_cost(300) + data_cost(1), 0), "{size}");
+        assert_eq!(
+            (counted, scanner.arriving()),
+            (Cost::of_frame(300).bytes + Cost::of_frame(1).bytes, 0),
+            "{size}"
+        );
     }
 }
 
