@@ -8,6 +8,7 @@
 //! One task owns all the state of a subscription. It is an ordinary client of the group's
 //! coordinator and of the partition leaders, so any broker can run it.
 
+mod demand;
 mod membership;
 mod owned;
 mod puller;

@@ -94,6 +94,10 @@ impl OwnedPartition {
         self.progress.as_ref().map_or(0, |progress| progress.pending_bytes)
     }
 
+    pub(super) fn pending_records(&self) -> usize {
+        self.progress.as_ref().map_or(0, |progress| progress.pending.len())
+    }
+
     /// Requests the next chunk, unless a request is already in flight.
     pub(super) fn read_ahead(&mut self) {
         let begun = self.progress.as_ref().is_some_and(Progress::has_begun);

@@ -1,6 +1,7 @@
 //! Reads one partition for a subscription, one chunk at a time. The next chunk is read only when
 //! the subscriber requests it, so a slow client delays only its own partitions.
 
+use super::demand::ChunkRecords;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,9 +20,6 @@ use crate::fetch::offsets::find_offset;
 use crate::fetch::records;
 use crate::limits::budget::Reservation;
 use crate::{Session, limits};
-
-/// The maximum number of records in a chunk.
-const RECORDS_MAX: u32 = 500;
 
 /// How long a read waits for the next record.
 const WAIT_MS: u32 = 2_000;
@@ -73,6 +71,7 @@ pub(super) struct Source {
     pub(super) rack: String,
     /// Limits how many chunks the subscription buffers.
     pub(super) chunk_permits: Arc<Semaphore>,
+    pub(super) chunk_records: ChunkRecords,
 }
 
 /// A handle to the task that reads a partition. Dropping it aborts the task.
@@ -240,7 +239,7 @@ impl Source {
             topic: topic.clone(),
             partition: *partition,
             start: Some(OffsetSpec { spec: Some(Spec::Offset(next)) }),
-            max_records: RECORDS_MAX,
+            max_records: self.chunk_records.get(),
             max_bytes: bytes_max as u32,
             max_wait_ms: wait_ms,
             isolation: self.isolation.into(),

@@ -65,6 +65,7 @@ impl Subscriber {
                     self.session.core.subscribed.reserve_anyway(self.session.account(), bytes);
                 self.credit -= records.len() as u32;
                 self.outstanding += records.len();
+                self.demand.count_sent(records.len());
                 let (topic, partition) = name.clone();
                 self.turn = Some(name);
                 let sent = SubscribeRecords { topic, partition, records, granted_epoch };
@@ -97,11 +98,15 @@ impl Subscriber {
         (self.credit as usize).min(window).min(RESPONSE_RECORDS_MAX)
     }
 
-    /// Requests more chunks if the client has credit and less than one chunk is buffered, so that
-    /// reading overlaps with sending.
+    /// Requests more chunks if the client has credit and will soon need them, so that reading overlaps
+    /// with sending.
     pub(super) fn read_ahead(&mut self) {
         let pending: usize = self.held.values().map(OwnedPartition::pending_bytes).sum();
-        if self.may_send() > 0 && pending < limits::SUBSCRIBE_CHUNK_BYTES_MAX {
+        let records: usize = self.held.values().map(OwnedPartition::pending_records).sum();
+        if records < self.demand.update(self.credit)
+            && self.may_send() > 0
+            && pending < limits::SUBSCRIBE_CHUNK_BYTES_MAX
+        {
             self.held.values_mut().for_each(OwnedPartition::read_ahead);
         }
     }

@@ -6,6 +6,7 @@
 
 mod delivery;
 
+use super::demand::Demand;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,6 +80,7 @@ pub(super) struct Subscriber {
     chunk_sender: mpsc::Sender<Chunk>,
     /// Limits how many chunks are read but not sent.
     chunk_permits: Arc<Semaphore>,
+    demand: Demand,
     commit: Option<Commit>,
     commit_due: Instant,
     commit_retry_delay: Duration,
@@ -135,6 +137,7 @@ impl Subscriber {
             chunks,
             chunk_sender,
             chunk_permits: Arc::new(Semaphore::new(limits::SUBSCRIPTION_CHUNKS_MAX)),
+            demand: Demand::new(),
             commit: None,
             commit_due: Instant::now() + COMMIT_INTERVAL,
             commit_retry_delay: COMMIT_RETRY_DELAY,
@@ -377,6 +380,7 @@ impl Subscriber {
             isolation: self.isolation,
             rack: self.rack.clone(),
             chunk_permits: Arc::clone(&self.chunk_permits),
+            chunk_records: self.demand.chunk_records(),
         };
         let puller = Puller::start(source, self.chunk_sender.clone());
         self.held.insert(name, OwnedPartition::new(assigned, puller));
