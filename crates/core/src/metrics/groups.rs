@@ -22,7 +22,7 @@ pub(super) fn show(page: &mut Page, core: &Core, cluster: &std::sync::Arc<Cluste
     let lags = || {
         measured
             .topics()
-            .filter_map(|(group, lag)| Some(([group.as_str(), &lag.topic], lag.of_committed?)))
+            .filter_map(|(group, lag)| Some(([group.as_str(), &lag.topic], lag.overdue?)))
     };
     page.many(&m::GROUP_LAG_RECORDS, lags().map(|(labels, lag)| (labels, lag.records)));
     let seconds = lags().filter_map(|(labels, lag)| Some((labels, lag.age(now)?.as_secs_f64())));

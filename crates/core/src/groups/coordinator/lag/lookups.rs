@@ -91,15 +91,16 @@ pub(super) async fn update_times(
     let mut missing = BTreeSet::new();
     for position in positions {
         let Some(log) = logs.get(&position.partition) else { continue };
-        let next = log.next_offset(position);
-        let record = (position.partition, next);
-        if let Some(known) = times.get_mut(&record) {
-            known.round = round;
-        } else if next >= log.retained.start
-            && log.records_from(next) > 0
-            && missing.len() < TIME_LOOKUPS_MAX
-        {
-            missing.insert(record);
+        for next in [log.next_offset(position)].into_iter().chain(position.joined) {
+            let record = (position.partition, next);
+            if let Some(known) = times.get_mut(&record) {
+                known.round = round;
+            } else if next >= log.retained.start
+                && log.records_from(next) > 0
+                && missing.len() < TIME_LOOKUPS_MAX
+            {
+                missing.insert(record);
+            }
         }
     }
     let wanted =

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 pub(super) use self::lookups::list;
 use self::lookups::{AppendTimes, Logs};
 use self::schedule::Schedule;
-use self::series::{Series, series_of};
+use self::series::{Joins, Series, series_of};
 use crate::cluster::Cluster;
 use crate::{Core, Limit};
 
@@ -107,10 +107,10 @@ struct GroupLags {
 #[derive(Debug)]
 pub struct TopicLag {
     pub topic: String,
-    /// The lag in the partitions that have a commit, if there are any.
-    pub(crate) of_committed: Option<Lag>,
-    /// The same, with all records of the assigned partitions that have no commit. The metrics omit
-    /// those: a consumer that starts at the end of an idle partition never commits, and would alert.
+    /// The lag for the metrics. In a partition without a commit, only the records since its assignment
+    /// count: a consumer that starts at the end of an idle partition never commits, and would alert.
+    pub(crate) overdue: Option<Lag>,
+    /// The same, with all records of the partitions without a commit.
     pub of_all: Lag,
 }
 
@@ -142,17 +142,19 @@ pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
     let mut scraped = core.lags.scraped.subscribe();
     let mut schedule = Schedule::default();
     let mut times = AppendTimes::default();
+    let mut joins = Joins::default();
     loop {
         if !Lags::wanted(*scraped.borrow()) {
             // Clear the measurement: stale lag is more misleading than none.
             core.lags.set(Measured::default());
             schedule = Schedule::default();
             times = AppendTimes::default();
+            joins = Joins::default();
             // Sleep until the next scrape. The wait cannot fail, because `core` owns the channel's
             // sender.
             let _ = scraped.wait_for(|scraped| Lags::wanted(*scraped)).await;
         }
-        core.lags.set(measure_once(&core, &cluster, &mut schedule, &mut times).await);
+        core.lags.set(measure_once(&core, &cluster, &mut schedule, &mut times, &mut joins).await);
         sleep(MEASURE_INTERVAL).await;
     }
 }
@@ -162,6 +164,7 @@ async fn measure_once(
     cluster: &Arc<Cluster>,
     schedule: &mut Schedule,
     times: &mut AppendTimes,
+    joins: &mut Joins,
 ) -> Measured {
     let machine = cluster.machine();
     let groups =
@@ -176,10 +179,15 @@ async fn measure_once(
         // Heartbeats run on the same thread.
         consume_budget().await;
     }
-    let positions =
-        Vec::from_iter(series.iter().flatten().flat_map(|series| &series.positions).copied());
-    let logs = lookups::logs(core, cluster, &positions).await;
-    lookups::update_times(core, cluster, &positions, &logs, times, schedule.round).await;
+    let positions = |series: &[Vec<Series>]| {
+        Vec::from_iter(series.iter().flatten().flat_map(|series| &series.positions).copied())
+    };
+    let logs = lookups::logs(core, cluster, &positions(&series)).await;
+    let before = std::mem::take(joins);
+    for ((name, _), series) in due.iter().zip(&mut series) {
+        joins.carry_over(&before, name, series, &logs);
+    }
+    lookups::update_times(core, cluster, &positions(&series), &logs, times, schedule.round).await;
     for ((name, group), series) in due.into_iter().zip(series) {
         let mut lags = GroupLags::new(name.clone());
         for series in series {
@@ -200,7 +208,7 @@ impl GroupLags {
 
     fn add(&mut self, series: Series, logs: &Logs, times: &AppendTimes) {
         let mut of_all: Option<Lag> = None;
-        let mut of_committed: Option<Lag> = None;
+        let mut overdue: Option<Lag> = None;
         for position in &series.positions {
             let Some(log) = logs.get(&position.partition) else {
                 self.unknown += 1;
@@ -211,16 +219,17 @@ impl GroupLags {
             let appended = times.get(&(position.partition, next)).map(|known| known.time);
             of_all.get_or_insert_default().add(records, appended);
             if position.committed.is_some() {
-                let lag = of_committed.get_or_insert_default();
+                let lag = overdue.get_or_insert_default();
                 lag.add(records, appended);
                 lag.overrun += u64::from(next < log.retained.start);
+            } else if let Some(joined) =
+                position.joined.filter(|joined| log.records_from(*joined) > 0)
+            {
+                let appended = times.get(&(position.partition, joined)).map(|known| known.time);
+                overdue.get_or_insert_default().add(log.records_from(joined), appended);
             }
         }
-        self.topics.extend(of_all.map(|of_all| TopicLag {
-            topic: series.topic,
-            of_committed,
-            of_all,
-        }));
+        self.topics.extend(of_all.map(|of_all| TopicLag { topic: series.topic, overdue, of_all }));
     }
 }
 

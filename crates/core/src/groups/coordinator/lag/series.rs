@@ -1,10 +1,11 @@
 //! The positions of a group, by topic.
 
+use super::lookups::Logs;
 use std::collections::BTreeMap;
 
 use tidelog_metadata::Machine;
 use tidelog_state::group::Group;
-use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId, Tree};
+use tidelog_types::{GroupName, Offset, PartitionId, RaftGroupId, TopicId, Tree};
 
 use crate::groups::describe::members;
 
@@ -19,6 +20,31 @@ pub(super) struct Series {
 pub(super) struct Position {
     pub(super) partition: RaftGroupId,
     pub(super) committed: Option<Offset>,
+    /// Without a commit, where the log ended when the partition was first seen to be assigned.
+    pub(super) joined: Option<Offset>,
+}
+
+/// The values of [`Position::joined`] in the last round. A running group is measured in every round.
+#[derive(Default)]
+pub(super) struct Joins(BTreeMap<(GroupName, RaftGroupId), Offset>);
+
+impl Joins {
+    /// Completes the positions of `group`, and keeps their values for the next round.
+    pub(super) fn carry_over(
+        &mut self,
+        before: &Self,
+        group: &GroupName,
+        series: &mut [Series],
+        logs: &Logs,
+    ) {
+        let positions = series.iter_mut().flat_map(|series| &mut series.positions);
+        for position in positions.filter(|position| position.committed.is_none()) {
+            let key = (group.clone(), position.partition);
+            let end = logs.get(&position.partition).map(|log| log.retained.end);
+            position.joined = before.0.get(&key).copied().or(end);
+            self.0.extend(position.joined.map(|joined| (key, joined)));
+        }
+    }
 }
 
 pub(super) fn series_of(machine: &Machine, group: &Group) -> Vec<Series> {
@@ -30,6 +56,7 @@ pub(super) fn series_of(machine: &Machine, group: &Group) -> Vec<Series> {
     let position = |((topic, number), committed)| Position {
         partition: RaftGroupId::new(topic, number),
         committed,
+        joined: None,
     };
     let positions = Vec::from_iter(partitions.into_iter().map(position));
     let series = |positions: &[Position]| {
