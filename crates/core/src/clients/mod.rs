@@ -135,7 +135,7 @@ impl Clients {
         for connection in self.all() {
             clients.entry(connection.client_name()).or_default().push(connection);
         }
-        clients
+        ClientName::merge_families(clients)
     }
 
     /// Samples the connections' traffic until the broker stops.

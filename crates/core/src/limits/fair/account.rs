@@ -76,7 +76,10 @@ impl Account {
     /// Gives a new connection the restraints of its client.
     pub(crate) fn join(&self, client: impl FnOnce() -> ClientName) {
         if self.pressure.contested.load(Relaxed) != 0 {
-            let restraints = self.pressure.restraints.locked().get(&client()).copied();
+            let client = client();
+            let all = self.pressure.restraints.locked();
+            let restraints = all.get(&client).or_else(|| all.get(&client.family()?)).copied();
+            drop(all);
             self.restrain(restraints.unwrap_or_default());
         }
     }

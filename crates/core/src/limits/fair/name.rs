@@ -1,5 +1,6 @@
 //! Tells which connections belong to one client.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -9,6 +10,9 @@ const ID_CHARS_MAX: usize = 100;
 /// An ending of this many hexadecimal digits and hyphens is taken to be random.
 const RANDOM_CHARS_MIN: usize = 16;
 
+/// This many ids of one length from one address are taken to come from one template.
+const FAMILY_MIN: usize = 16;
+
 /// The client that fair shares apply to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ClientName {
@@ -16,6 +20,11 @@ pub(crate) enum ClientName {
     Anonymous {
         host: Option<IpAddr>,
         id: String,
+    },
+    /// Many anonymous clients, whose ids probably differ only in a part that each connection draws anew.
+    Family {
+        host: Option<IpAddr>,
+        length: usize,
     },
     /// The connections from one address that have not yet said who they are.
     Unknown {
@@ -37,6 +46,26 @@ impl ClientName {
         };
         Self::Anonymous { host, id: id.chars().take(ID_CHARS_MAX).collect() }
     }
+
+    /// The family that an anonymous client would belong to.
+    pub(crate) fn family(&self) -> Option<Self> {
+        let Self::Anonymous { host, id } = self else { return None };
+        Some(Self::Family { host: *host, length: id.len() })
+    }
+
+    /// Merges the connections of the clients that form a family.
+    pub(crate) fn merge_families<T>(clients: BTreeMap<Self, Vec<T>>) -> BTreeMap<Self, Vec<T>> {
+        let mut sizes: BTreeMap<Self, usize> = BTreeMap::new();
+        for family in clients.keys().filter_map(Self::family) {
+            *sizes.entry(family).or_default() += 1;
+        }
+        let mut merged: BTreeMap<Self, Vec<T>> = BTreeMap::new();
+        for (name, connections) in clients {
+            let family = name.family().filter(|family| sizes[family] >= FAMILY_MIN);
+            merged.entry(family.unwrap_or(name)).or_default().extend(connections);
+        }
+        merged
+    }
 }
 
 impl fmt::Display for ClientName {
@@ -45,6 +74,12 @@ impl fmt::Display for ClientName {
             Self::User(name) => write!(f, "user {name:?}"),
             Self::Anonymous { host: Some(host), id } => write!(f, "client {id:?} at {host}"),
             Self::Anonymous { host: None, id } => write!(f, "client {id:?}"),
+            Self::Family { host: Some(host), length } => {
+                write!(f, "the clients with ids of {length} bytes at {host}")
+            }
+            Self::Family { host: None, length } => {
+                write!(f, "the clients with ids of {length} bytes")
+            }
             Self::Unknown { host: Some(host) } => write!(f, "an unidentified client at {host}"),
             Self::Unknown { host: None } => write!(f, "an unidentified client"),
         }
@@ -54,6 +89,19 @@ impl fmt::Display for ClientName {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_ids_from_one_template_are_one_client() {
+        for (leaked, expected) in [(15, 16), (16, 2), (500, 2)] {
+            let ids = (0..leaked)
+                .map(|number| format!("shop-{number:04x}-producer"))
+                .chain(["billing".into()]);
+            let mut clients = BTreeMap::new();
+            clients.extend(ids.map(|id| (ClientName::anonymous(None, &id), vec![()])));
+            let merged = ClientName::merge_families(clients);
+            assert_eq!((merged.len(), merged.values().flatten().count()), (expected, leaked + 1));
+        }
+    }
 
     #[test]
     fn a_number_or_a_uuid_at_the_end_of_an_id_does_not_count() {
