@@ -102,7 +102,7 @@ pub enum Error {
         source: Arc<io::Error>,
     },
     /// The disk is full. The log is unchanged, and the operation can be retried.
-    #[error("the disk is full")]
+    #[error("the disk is full or out of inodes")]
     Full,
     /// The operation, such as a checkpoint or a truncation, does not match the state of the log.
     #[error("{reason}")]
@@ -220,7 +220,7 @@ pub enum OpenError {
         expected: tidelog_types::NodeId,
     },
     /// The disk is full. The operation can be retried.
-    #[error("cannot {action} {}: the disk is full", path.display())]
+    #[error("cannot {action} {}: the disk is full or out of inodes", path.display())]
     Full {
         /// The operation that failed.
         action: &'static str,

@@ -171,7 +171,7 @@ pub use replica::reconfigure::{MemberError, MemberStep, Target};
 pub use replica::status::RaftStatus;
 pub use replica::transfer::TransferError;
 pub use signals::Signals;
-pub use store::disk_space::DiskSpace;
+pub use store::disk_space::{DiskSpace, StorageFault};
 pub use store::group_changes::GroupChange;
 pub use store::log_store::REPLICA_CLOSED;
 pub use store::machines::Progress;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidelog_raft::{Bootstrap, DiskSpace, PartitionConfig, ProposeError, Role};
 use tidelog_state::partition::FirstSequence;
 use tidelog_types::batch::Info;
-use tidelog_types::{NodeId, Offset, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{NodeId, Offset, PartitionId, RaftGroupId, Term, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, TIMEOUT, Timings, batch, until};
@@ -177,27 +177,30 @@ async fn a_hanging_disk_is_detected_and_writes_are_rejected() {
     assert_eq!(cluster.read(leader, Offset(3)).await, ["a", "b", "c"]);
 }
 
-/// A follower that was cut off from a healthy leader must not depose it when they reconnect.
+/// The leader hands over once, to the voter that reaches both. The follower that was cut off never
+/// deposes a leader, not even when it reconnects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_between_a_leader_and_a_follower_costs_nobody_the_leader() {
+async fn a_cut_between_a_leader_and_a_follower_costs_one_transfer() {
     let cluster = Cluster::cuttable(Timings::Usual).await;
     let leader = cluster.leader().await;
     let term = cluster.partition(leader).leadership().borrow().term;
     // Pick the follower that would be first to take over.
     let ids: Vec<NodeId> = cluster.ids().into_iter().collect();
     let next = ids.iter().position(|id| *id == leader).map(|at| ids[(at + 1) % ids.len()]).unwrap();
+    let third = ids.iter().copied().find(|id| ![leader, next].contains(id)).unwrap();
+    let leadership = || *cluster.partition(third).leadership().borrow();
     let mut sequence = 0;
     for is_cut in [true, false] {
         cluster.cut(leader, next, is_cut);
         let since = Instant::now();
-        while since.elapsed() < Duration::from_secs(3) {
+        while since.elapsed() < Duration::from_secs(3) || leadership().role != Role::Leader {
+            assert!(since.elapsed() < Duration::from_secs(60), "the leader does not hand over");
             cluster.produce(sequence, &[format!("record {sequence}")]).await;
             sequence += 1;
         }
+        assert_eq!(cluster.read(next, Offset(sequence as u64)).await.len(), sequence as usize);
     }
-    assert_eq!(cluster.read(next, Offset(sequence as u64)).await.len(), sequence as usize);
-    let now = *cluster.partition(leader).leadership().borrow();
-    assert_eq!((now.role, now.term), (Role::Leader, term));
+    assert_eq!((leadership().role, leadership().term), (Role::Leader, Term(term.0 + 1)));
 }
 
 /// openraft gives a restarted follower's leader a new lease. Here that leader is up again, but has

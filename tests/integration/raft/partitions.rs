@@ -223,7 +223,7 @@ async fn a_node_with_a_suspect_clock_should_not_lead_but_is_not_low_on_space() {
     cluster.restart(ahead).await;
     for running in cluster.running.values() {
         until("it knows", || running.node.unfit_to_lead() == [ahead].into()).await;
-        assert!(running.node.low_on_space().is_empty());
+        assert!(running.node.storage_faults().is_empty());
     }
 }
 

@@ -201,7 +201,7 @@ async fn the_only_survivor_of_a_total_power_loss_can_recover() {
     cluster.restart_without(survivor, &lost).await;
     let node = &cluster.running[&survivor].node;
     until("its members are known", || !node.has_majority(cluster.group, &lost)).await;
-    node.recover(cluster.group, Term(0)).await.unwrap();
+    node.recover(cluster.group, Term(0), &[].into()).await.unwrap();
     produce(&cluster, last..last + 2).await;
     all_hold(&cluster, last + 2).await;
 }

@@ -57,14 +57,14 @@ async fn one_of_three_replicas_recovers_with_all_its_records() {
     misses(&survivor, &[2, 3]).await;
     let before = survivor.log_status(group).unwrap();
 
-    let refused = survivor.recover(group, Term(0)).await.unwrap_err();
+    let refused = survivor.recover(group, Term(0), &[].into()).await.unwrap_err();
     assert_eq!(
         refused.to_string(),
         "the Raft group still has a quorum",
         "nobody was declared lost"
     );
     survivor.fence_nodes(&nodes(&[2, 3])).await.unwrap();
-    let at = survivor.recover(group, Term(0)).await.unwrap();
+    let at = survivor.recover(group, Term(0), &[].into()).await.unwrap();
     assert_eq!(at.index, before.last.unwrap().index.next());
     assert!(at.term > before.term);
 
@@ -91,7 +91,7 @@ async fn a_lost_node_that_returns_is_fenced() {
     let (survivor, group) = (cluster.running[&node(1)].node.clone(), cluster.group);
     misses(&survivor, &[2, 3]).await;
     survivor.fence_nodes(&nodes(&[2, 3])).await.unwrap();
-    survivor.recover(group, Term(0)).await.unwrap();
+    survivor.recover(group, Term(0), &[].into()).await.unwrap();
     cluster.produce(1, &text(&["after the loss"])).await;
     let term = cluster.partition(node(1)).raft_status().leadership.term;
 
@@ -123,7 +123,7 @@ async fn other_survivors_catch_up_from_the_recovered_replica() {
     let ahead = other.last > first.log_status(group).unwrap().last;
     let (goes_on, above) = if ahead { (2, Term(0)) } else { (1, other.term) };
     let survivor = cluster.running[&node(goes_on)].node.clone();
-    survivor.recover(group, above).await.unwrap();
+    survivor.recover(group, above, &[].into()).await.unwrap();
     cluster.produce(1, &text(&["alone"])).await;
     cluster.move_to(&[1, 2]).await;
     cluster.produce(2, &text(&["in two"])).await;

@@ -352,7 +352,8 @@ impl Disk for TracedDisk {
         let (free, capacity) = (self.free_bytes(dir)?, self.capacity());
         let is_known = self.is_size_known.load(Ordering::Relaxed) && capacity < u64::MAX;
         let used = is_known.then(|| capacity.saturating_sub(free));
-        Ok(Measurement { free, used, file_system: 0 })
+        let free_inodes = self.take_inode().is_err().then_some(0);
+        Ok(Measurement { free, used, free_inodes, file_system: 0 })
     }
 }
 

@@ -140,11 +140,15 @@ pub enum Canary {
     UnknownProducerAccepted,
     /// A replica that discarded a torn tail stops waiting for absent voters after a timeout.
     TornTailTimesOut,
+    /// The balancer keeps the receiver of a copy that makes no progress.
+    StalledCopyKept,
+    /// A replica that is still being copied counts towards the replication factor.
+    LearnerCountsAsReplica,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 62] = [
+    pub const ALL: [Self; 64] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -207,6 +211,8 @@ impl Canary {
         Self::MovesWithoutRoom,
         Self::UnknownProducerAccepted,
         Self::TornTailTimesOut,
+        Self::StalledCopyKept,
+        Self::LearnerCountsAsReplica,
     ];
 
     /// Finds a bug by name, ignoring case.

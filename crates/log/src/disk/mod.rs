@@ -68,7 +68,12 @@ pub trait Disk: Send + Sync + Debug + 'static {
     /// Like [`Disk::free_bytes`], with the file system's size and identity if they are known. A wrapper
     /// should forward this call.
     fn measure(&self, dir: &Path) -> io::Result<Measurement> {
-        Ok(Measurement { free: self.free_bytes(dir)?, used: None, file_system: 0 })
+        Ok(Measurement {
+            free: self.free_bytes(dir)?,
+            used: None,
+            free_inodes: None,
+            file_system: 0,
+        })
     }
 }
 
@@ -79,6 +84,8 @@ pub struct Measurement {
     pub free: u64,
     /// The bytes in use, if known.
     pub used: Option<u64>,
+    /// The files and folders that this process may still create, if their number is limited.
+    pub free_inodes: Option<u64>,
     /// Equal for processes that share the file system, or 0 if that is unknown.
     pub file_system: u64,
 }

@@ -114,6 +114,7 @@ impl Disk for OsDisk {
             free: stat.f_bavail.saturating_mul(stat.f_frsize),
             // Some network file systems report no size.
             used: (stat.f_blocks > 0).then_some(used),
+            free_inodes: (stat.f_files > 0).then_some(stat.f_favail),
             file_system: BOOT_ID.map_or(0, |boot| boot ^ device),
         })
     }

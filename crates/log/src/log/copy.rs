@@ -75,6 +75,12 @@ impl Log {
     pub fn is_copying(&self) -> bool {
         self.is_copying.load(Ordering::Acquire)
     }
+
+    /// The size of that copy so far, or 0.
+    #[must_use]
+    pub fn copy_bytes(&self) -> u64 {
+        self.copy_bytes.load(Ordering::Relaxed)
+    }
 }
 
 impl RecordCopy {
@@ -95,7 +101,9 @@ impl RecordCopy {
     /// # Errors
     /// If a batch is corrupt or does not start at the next offset, or if a write fails.
     pub fn push(&mut self, batches: Vec<SharedBatch>) -> Result<(), Error> {
-        self.writer.push_batches(batches)
+        self.writer.push_batches(batches)?;
+        self.dir.log.copy_bytes.store(self.bytes(), Ordering::Relaxed);
+        Ok(())
     }
 
     /// Starts the next segment, unless the current one has no offsets.
@@ -212,6 +220,7 @@ impl Drop for CopyDir {
     fn drop(&mut self) {
         // The next copy or recovery removes what remains.
         let _ = self.change(|| Ok(disk::remove_tree(&*self.log.env.disk, &self.path)?));
+        self.log.copy_bytes.store(0, Ordering::Relaxed);
         self.log.is_copying.store(false, Ordering::Release);
     }
 }

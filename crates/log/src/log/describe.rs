@@ -7,6 +7,7 @@ use tidelog_types::{Offset, Timestamp};
 
 use super::Log;
 use super::env::SegmentInfo;
+use crate::error::Error;
 
 impl Log {
     /// Applies the retention limits at the time `now`, and returns the offset below which closed
@@ -70,6 +71,39 @@ impl Log {
             segment.base_offset < offsets.end && offsets.start < segment.end_offset
         };
         self.segments().into_iter().filter(overlaps).map(|segment| segment.bytes).sum()
+    }
+
+    /// About how many bytes the records from `start` on take. Does no I/O.
+    #[must_use]
+    pub fn bytes_from(&self, start: Offset) -> u64 {
+        let state = self.state();
+        let ends = state.segments.iter().skip(1).map(|next| next.base_offset());
+        let segments = state.segments.iter().zip(ends.chain([state.written.next_offset]));
+        segments
+            .filter(|(_, end)| start < *end)
+            .map(|(segment, end)| segment.end().saturating_sub(segment.bytes_before(start, end)))
+            .sum()
+    }
+
+    /// The highest indexed offset from which the records take at least `bytes`. Unlike
+    /// [`Log::retention`], it can lie within a segment. Blocks.
+    ///
+    /// # Errors
+    /// If the index of that segment cannot be loaded.
+    pub fn offset_keeping(&self, bytes: u64) -> Result<Option<Offset>, Error> {
+        let mut kept = 0;
+        let holder = self
+            .state()
+            .segments
+            .iter()
+            .rev()
+            .find(|segment| {
+                kept += segment.end();
+                kept >= bytes
+            })
+            .cloned();
+        let Some(holder) = holder else { return Ok(None) };
+        holder.with_index(|index| index.by_position(kept - bytes).map(|point| point.offset))
     }
 
     /// The total size of all segments.

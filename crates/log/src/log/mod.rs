@@ -94,6 +94,8 @@ pub struct Log {
     expects_readers: AtomicBool,
     /// Whether a [`RecordCopy`] or its result exists.
     is_copying: AtomicBool,
+    /// The size of that copy so far.
+    copy_bytes: AtomicU64,
     state: Mutex<State>,
     /// The flush lock, held while writing to the active segment.
     flush_lock: Mutex<()>,
@@ -121,6 +123,7 @@ impl Log {
             segment_bytes,
             expects_readers: AtomicBool::new(true),
             is_copying: AtomicBool::new(false),
+            copy_bytes: AtomicU64::new(0),
             state: Mutex::new(state),
             flush_lock: Mutex::default(),
             maintenance_lock: Mutex::default(),

@@ -87,6 +87,11 @@ impl Index {
         self.last_where(|point| point.offset <= offset)
     }
 
+    /// Returns the last indexed entry that starts at or before the byte `position`.
+    pub(crate) fn by_position(&self, position: u64) -> Option<Point> {
+        self.last_where(|point| point.position <= position)
+    }
+
     /// Returns the location from which to scan the segment for the first record whose timestamp is
     /// at least `timestamp`.
     pub(crate) fn by_timestamp(&self, timestamp: Timestamp) -> Option<Point> {

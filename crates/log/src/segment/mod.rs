@@ -216,6 +216,16 @@ impl Segment {
         Ok(found)
     }
 
+    /// About how many bytes precede the record at `offset`. `end_offset` is the offset after the
+    /// segment's last record. Does no I/O: without a loaded index, it assumes records of equal size.
+    pub(crate) fn bytes_before(&self, offset: Offset, end_offset: Offset) -> u64 {
+        let skipped @ 1.. = offset.0.saturating_sub(self.base_offset().0) else { return 0 };
+        match &*lock(&self.index) {
+            Some(index) => index.by_offset(offset).map_or(0, |point| point.position),
+            None => self.end() / (end_offset.0 - self.base_offset().0).max(skipped) * skipped,
+        }
+    }
+
     /// Replaces the in-memory index.
     pub(crate) fn set_index(&self, index: Index) {
         *lock(&self.index) = Some(index);

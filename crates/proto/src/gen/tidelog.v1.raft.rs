@@ -375,6 +375,9 @@ pub struct Reachability {
     /// The nodes that it cannot connect to.
     #[prost(uint64, repeated, tag = "1")]
     pub unreachable: ::prost::alloc::vec::Vec<u64>,
+    /// The nodes that it can connect to, among those that another node has reported as unreachable.
+    #[prost(uint64, repeated, tag = "2")]
+    pub reached: ::prost::alloc::vec::Vec<u64>,
 }
 /// ProbeReply confirms that a node is alive and reports its condition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -420,6 +423,9 @@ pub struct ProbeReply {
     /// The node's disk. Absent from older versions, and if its size is unknown.
     #[prost(message, optional, tag = "13")]
     pub disk: ::core::option::Option<ProbedDisk>,
+    /// Why `low_on_space` is set. Absent from older versions.
+    #[prost(enumeration = "StorageFault", tag = "14")]
+    pub storage_fault: i32,
 }
 /// ProbedDisk is the space on the file system of a node's data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -635,6 +641,10 @@ pub struct ReadLogRequest {
     /// that range, each as an entry with one part and its append time.
     #[prost(bool, tag = "5")]
     pub by_offset: bool,
+    /// If true, the caller's replica is closed for a repair. A receiver that is the only other voter then
+    /// responds without leading, because it has every committed entry.
+    #[prost(bool, tag = "6")]
+    pub for_repair: bool,
 }
 /// ReadLogResponse is one chunk of the response: first the header, then the checkpoint, then the
 /// entries.
@@ -708,6 +718,9 @@ pub struct SurveyRequest {
     /// may recover Raft groups that have a replica on the receiver. 0 releases the reservation.
     #[prost(uint32, tag = "5")]
     pub hold_ms: u32,
+    /// If true, the receiver marks its damaged replicas of `groups`, so that only a repair reopens them.
+    #[prost(bool, tag = "6")]
+    pub gives_up_damaged: bool,
 }
 /// SurveyResponse covers the requested Raft groups that have a replica on the receiver.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -741,6 +754,9 @@ pub struct GroupStanding {
     /// The term in which the replica leads, if it does.
     #[prost(uint64, optional, tag = "7")]
     pub leader_term: ::core::option::Option<u64>,
+    /// Whether the replica is out of service until it is repaired from another one.
+    #[prost(bool, tag = "8")]
+    pub damaged: bool,
 }
 /// DispatchRequest is an operation on a queue in one partition. Each is safe to retry.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1001,6 +1017,9 @@ pub struct ReportAvailabilityResponse {
     /// The balancer's stuck moves and unmet goals, if this broker is the controller.
     #[prost(string, repeated, tag = "9")]
     pub balancer_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The partitions that this broker leads, and that have reached partition.max.bytes.
+    #[prost(bytes = "bytes", repeated, tag = "10")]
+    pub full_groups: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// ElectionWait is a replica that may have lost acked entries, and waits for other voters to tell
 /// whether they were committed.
@@ -1407,6 +1426,47 @@ pub struct SurveyKeysResponse {
     /// For each hash that puts some key into another partition, the offset of such a record.
     #[prost(map = "string, int64", tag = "1")]
     pub misplaced: ::std::collections::HashMap<::prost::alloc::string::String, i64>,
+}
+/// StorageFault is a condition that keeps a node from leading and from receiving new replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum StorageFault {
+    /// The node has none, or does not say which.
+    Unspecified = 0,
+    /// The disk is nearly full.
+    LowSpace = 1,
+    /// The file system has almost no free inodes.
+    NoInodes = 2,
+    /// A write does not complete.
+    Hangs = 3,
+    /// The replica of the metadata has stopped.
+    MetadataFailed = 4,
+}
+impl StorageFault {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "STORAGE_FAULT_UNSPECIFIED",
+            Self::LowSpace => "STORAGE_FAULT_LOW_SPACE",
+            Self::NoInodes => "STORAGE_FAULT_NO_INODES",
+            Self::Hangs => "STORAGE_FAULT_HANGS",
+            Self::MetadataFailed => "STORAGE_FAULT_METADATA_FAILED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STORAGE_FAULT_UNSPECIFIED" => Some(Self::Unspecified),
+            "STORAGE_FAULT_LOW_SPACE" => Some(Self::LowSpace),
+            "STORAGE_FAULT_NO_INODES" => Some(Self::NoInodes),
+            "STORAGE_FAULT_HANGS" => Some(Self::Hangs),
+            "STORAGE_FAULT_METADATA_FAILED" => Some(Self::MetadataFailed),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod raft_service_client {

@@ -651,7 +651,7 @@ pub struct ClusterHealthResponse {
     /// Id of the controller. Absent while there is none.
     #[prost(uint32, optional, tag = "4")]
     pub controller_id: ::core::option::Option<u32>,
-    /// Brokers that this broker cannot reach.
+    /// Brokers that neither this broker nor most others can reach.
     #[prost(uint32, repeated, tag = "5")]
     pub dead_broker_ids: ::prost::alloc::vec::Vec<u32>,
     /// Total number of partitions in the cluster.
@@ -660,7 +660,7 @@ pub struct ClusterHealthResponse {
     /// Offline partitions, which cannot take a write. Lists at most 1,000.
     #[prost(message, repeated, tag = "7")]
     pub leaderless: ::prost::alloc::vec::Vec<TopicPartition>,
-    /// Partitions with a replica that is on a dead broker or lags far behind. Lists at most 1,000.
+    /// Partitions with fewer live, current voters than their replication factor. Lists at most 1,000.
     #[prost(message, repeated, tag = "8")]
     pub under_replicated: ::prost::alloc::vec::Vec<TopicPartition>,
     /// Total number of offline partitions, including those not listed.
@@ -669,7 +669,7 @@ pub struct ClusterHealthResponse {
     /// Total number of under-replicated partitions, including those not listed.
     #[prost(uint32, tag = "10")]
     pub under_replicated_count: u32,
-    /// Brokers that reject writes because their disk is nearly full.
+    /// Brokers whose disk is nearly full, lacks inodes or does not respond. `summary` says which.
     #[prost(uint32, repeated, tag = "11")]
     pub low_on_space_broker_ids: ::prost::alloc::vec::Vec<u32>,
     /// For each dead broker, what will happen to its replicas.
@@ -732,6 +732,13 @@ pub struct ClusterHealthResponse {
     /// The cluster's feature level. It is 0 if the broker does not serve yet, or is older than 0.3.0.
     #[prost(uint32, tag = "27")]
     pub feature_level: u32,
+    /// Partitions that reject records because they have reached partition.max.bytes. Lists at most 1,000.
+    /// They don't affect `status`.
+    #[prost(message, repeated, tag = "28")]
+    pub full: ::prost::alloc::vec::Vec<TopicPartition>,
+    /// Total number of full partitions, including those not listed.
+    #[prost(uint32, tag = "29")]
+    pub full_count: u32,
 }
 /// BrokerReplacement is the state of a broker that has lost its disk.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1321,6 +1328,9 @@ pub struct HostedReplica {
     /// Whether a copy, a repair or a compaction of the replica waits for disk space.
     #[prost(bool, tag = "5")]
     pub waits_for_space: bool,
+    /// Size of an unfinished copy of the leader's records, which will replace the log.
+    #[prost(uint64, tag = "6")]
+    pub copy_bytes: u64,
 }
 /// CanStopRequest names a broker or a rack.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1467,7 +1477,8 @@ pub struct UnsafeRecoverRequest {
     /// The surviving broker whose replicas are kept. Send the request to that broker.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
-    /// The permanently lost brokers. With validate_only, empty means all unreachable brokers.
+    /// The permanently lost brokers, and the running ones whose damaged replicas are given up. With
+    /// validate_only, empty means all of both kinds.
     #[prost(uint32, repeated, tag = "2")]
     pub lost_broker_ids: ::prost::alloc::vec::Vec<u32>,
     /// The partitions to recover. Empty means every Raft group that has lost its quorum and has a
@@ -1493,6 +1504,9 @@ pub struct UnsafeRecoverResponse {
     /// Partitions with no surviving replica. Their records are lost.
     #[prost(message, repeated, tag = "3")]
     pub gone: ::prost::alloc::vec::Vec<TopicPartition>,
+    /// The brokers in `lost_broker_ids` that are running. Only their damaged replicas are given up.
+    #[prost(uint32, repeated, tag = "4")]
+    pub damaged_broker_ids: ::prost::alloc::vec::Vec<u32>,
 }
 /// RecoveredGroup is a Raft group that continues from one broker's replica.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9877,14 +9891,14 @@ pub struct PartitionDescription {
     /// Partition number.
     #[prost(uint32, tag = "1")]
     pub partition: u32,
-    /// The leader. Absent if none is known. A broker that hosts a replica uses that replica's Raft
-    /// state, which is more current than the leader recorded in the cluster metadata.
+    /// The leader. Absent if none is known, or if it or most voters are down. A broker that hosts a
+    /// replica uses that replica's Raft state, which is more current than the cluster metadata.
     #[prost(message, optional, tag = "2")]
     pub leader: ::core::option::Option<LeaderHint>,
     /// The assigned brokers. The first is the preferred leader.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
-    /// The assigned brokers that the responding broker can reach.
+    /// The assigned brokers that are alive.
     #[prost(uint32, repeated, tag = "4")]
     pub alive_replicas: ::prost::alloc::vec::Vec<u32>,
     /// During a reassignment, the brokers whose replicas have yet to be removed.
@@ -9894,10 +9908,17 @@ pub struct PartitionDescription {
     /// last report.
     #[prost(uint32, repeated, tag = "6")]
     pub joining_replicas: ::prost::alloc::vec::Vec<u32>,
-    /// The brokers that are alive, but whose replicas lag, have lost records or are out of service. The
-    /// partition is under-replicated if there are any, or if an assigned broker is not alive.
+    /// The brokers that are alive, but whose replicas lag, have lost records or are out of service.
     #[prost(uint32, repeated, tag = "7")]
     pub out_of_sync_replicas: ::prost::alloc::vec::Vec<u32>,
+    /// Whether the partition has fewer live, current voters than assigned brokers. Absent from brokers
+    /// before 0.3.0.
+    #[prost(bool, optional, tag = "8")]
+    pub under_replicated: ::core::option::Option<bool>,
+    /// While `leader` is absent, the last known leader. A client that reaches more brokers than the
+    /// responding one may try it.
+    #[prost(message, optional, tag = "9")]
+    pub last_leader: ::core::option::Option<LeaderHint>,
 }
 /// ListTopicsRequest asks for a page of topics.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,6 +4,7 @@
 //! append stream has its own task, which responds in request order. An append stream is closed if
 //! the leader sends more requests than it may have outstanding (`STREAM_WINDOW`).
 
+use crate::store::disk_space::StorageFault;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -97,9 +98,11 @@ impl Demux {
                 let reachability = &self.groups.peers().reachability;
                 reachability.record(self.from, probe.reachability.as_ref());
                 let pace = self.groups.pace();
+                let fault = self.groups.storage_fault();
                 let reply = v1::ProbeReply {
                     run: self.run,
-                    low_on_space: self.groups.is_low_on_space(),
+                    low_on_space: fault.is_some(),
+                    storage_fault: fault.map(StorageFault::to_proto).unwrap_or_default().into(),
                     rejects_records: !self.takes_records(),
                     below_free_min: Some(
                         (DiskSpace::Low..DiskSpace::Hangs).contains(&self.groups.space()),

@@ -130,6 +130,14 @@ impl HeartbeatTracker {
         self.own_lagging.read_locked().contains(&(group, voter))
             || self.received.read_locked().values().any(reports)
     }
+
+    pub(crate) fn has_lagging(&self) -> bool {
+        let reports = |list: &ReceivedList| {
+            !list.lagging.is_empty() && list.time.get().elapsed() < REPORT_VALID_FOR
+        };
+        !self.own_lagging.read_locked().is_empty()
+            || self.received.read_locked().values().any(reports)
+    }
 }
 
 #[cfg(test)]

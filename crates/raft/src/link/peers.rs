@@ -1,5 +1,6 @@
 //! The set of other brokers that this node connects to.
 
+use crate::store::disk_space::StorageFault;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -264,6 +265,18 @@ impl Peers {
         live.map(|(node, _)| *node).chain([self.me]).collect_tree()
     }
 
+    /// Returns the nodes that most others reach, although this one cannot.
+    pub(crate) fn cut_off(&self) -> BTreeSet<NodeId> {
+        self.reachability.cut_off()
+    }
+
+    /// Whether `peer` has been silent for so long that it may soon count this node as failed, or has
+    /// reported that it cannot connect to it.
+    pub(crate) fn may_have_lost_us(&self, peer: NodeId) -> bool {
+        self.silence(peer) >= (self.probing.every + self.probing.missed) / 2
+            || self.reachability.reported_us_unreachable(peer).is_some()
+    }
+
     pub(crate) fn is_live(&self, peer: NodeId) -> bool {
         self.liveness.borrow().get(&peer) == Some(&PeerStatus::Live)
     }
@@ -298,9 +311,12 @@ impl Peers {
         peers.filter_map(|(node, peer)| Some((*node, peer.disk()?))).collect_tree()
     }
 
-    /// Returns the live peers whose disk is nearly full.
-    pub(crate) fn low_on_space(&self) -> BTreeSet<NodeId> {
-        self.live_and(Peer::is_low_on_space)
+    /// Returns the storage faults of the live peers.
+    pub(crate) fn storage_faults(&self) -> BTreeMap<NodeId, StorageFault> {
+        let live = self.live();
+        let known = self.known.locked();
+        let peers = known.peers.iter().filter(|(node, _)| live.contains(node));
+        peers.filter_map(|(node, peer)| Some((*node, peer.storage_fault()?))).collect_tree()
     }
 
     /// Returns the live peers with less free space than their `free_min`.

@@ -1,6 +1,7 @@
 //! The client and server of the `ReadLog` call, which copies log entries to a replica that is being
 //! repaired.
 
+use futures_util::future::BoxFuture;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use futures_util::stream::StreamExt;
 use tidelog_log::{self as log, Checkpoint, Kind, Log, NewEntry};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
-use tidelog_types::{LogIndex, LogPosition, Offset, RaftGroupId, Term, Timestamp};
+use tidelog_types::{LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
@@ -51,8 +52,8 @@ type ResponseSender = mpsc::Sender<Result<v1::ReadLogResponse, Status>>;
 
 /// Streams the requested entries of `log` to another replica.
 ///
-/// Only the leader may serve a request that has no end index. For such a request, `handler` is used
-/// to confirm that this replica is the leader. `permit` limits the number of concurrent `ReadLog`
+/// A request without an end index needs a replica with every committed entry, which `handler`
+/// confirms. `permit` limits the number of concurrent `ReadLog`
 /// calls, and is held until the last entry is sent.
 pub(super) fn serve(
     handler: Option<Arc<dyn RequestHandler>>,
@@ -63,10 +64,14 @@ pub(super) fn serve(
 ) -> mpsc::Receiver<Result<v1::ReadLogResponse, Status>> {
     let (from, until) = (LogIndex(request.from), request.until.map(LogIndex));
     let (executor, is_complete) = (host.executor(), host.is_complete(log.group()));
+    let caller = request.hello.as_ref().map(|hello| NodeId::from_u64(hello.from));
+    let confirmation = handler
+        .filter(|_| until.is_none())
+        .map(|handler| handler.confirm(caller.filter(|_| request.for_repair)));
     let (sender, response) = mpsc::channel(MESSAGES_AHEAD);
     tokio::spawn(async move {
         let _permit = permit;
-        let sent = send(handler.as_deref(), &log, &executor, (from, until), is_complete, &sender);
+        let sent = send(confirmation, &log, &executor, (from, until), is_complete, &sender);
         if let Err(status) = sent.await {
             // The caller may have disconnected.
             let _ = sender.send(Err(status)).await;
@@ -76,15 +81,15 @@ pub(super) fn serve(
 }
 
 async fn send(
-    handler: Option<&dyn RequestHandler>,
+    confirmation: Option<BoxFuture<'static, Result<Vote, String>>>,
     log: &Arc<Log>,
     executor: &Arc<dyn Executor>,
     (from, until): (LogIndex, Option<LogIndex>),
     is_complete: bool,
     to: &ResponseSender,
 ) -> Result<(), Status> {
-    let vote = match handler.filter(|_| until.is_none()) {
-        Some(handler) => Some(handler.confirm().await.map_err(Status::failed_precondition)?),
+    let vote = match confirmation {
+        Some(confirmation) => Some(confirmation.await.map_err(Status::failed_precondition)?),
         None => None,
     };
     // Read the log's end after confirming leadership, so that it covers every entry committed so
@@ -193,7 +198,7 @@ fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
 
 /// A stream of log entries from another replica.
 pub(crate) struct LogStream {
-    /// The term and node id of the source replica, if a quorum has just confirmed it as the leader.
+    /// The vote of the source replica, if it has just confirmed that it has every committed entry.
     /// Only a request without an end index needs that confirmation. For a bounded range, which any
     /// replica may serve, this is `None`.
     pub(crate) vote: Option<Vote>,
@@ -230,6 +235,25 @@ impl LogStream {
             until: until.map(|until| until.0),
             ..Default::default()
         };
+        Self::request(peer, group, request).await
+    }
+
+    /// Requests the rest of the log for a closed replica. The peer must be the leader, or the only
+    /// other voter.
+    pub(crate) async fn for_repair(
+        peer: &Peer,
+        group: RaftGroupId,
+        from: LogIndex,
+    ) -> Result<Self, Status> {
+        let request = v1::ReadLogRequest { from: from.0, for_repair: true, ..Default::default() };
+        Self::request(peer, group, request).await
+    }
+
+    async fn request(
+        peer: &Peer,
+        group: RaftGroupId,
+        request: v1::ReadLogRequest,
+    ) -> Result<Self, Status> {
         let (first, mut stream) = call(peer, group, request, OPEN_TIMEOUT).await?;
         let header = first
             .header

@@ -34,7 +34,7 @@ use crate::config::{SnapshotData, TypeConfig, Vote};
 use crate::environment::executor::Executor;
 use crate::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
-use crate::store::disk_space::DiskSpace;
+use crate::store::disk_space::{DiskSpace, StorageFault};
 use crate::store::log_start::LogStart;
 use crate::store::space_budget::SpaceBudget;
 
@@ -93,8 +93,9 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
         bytes_max: usize,
     ) -> BoxFuture<'static, Result<Vec<SharedBatch>, Status>>;
     /// Confirms with a quorum that this replica is the leader, and checks that its log is complete.
-    /// Returns its term and node id, which openraft calls a vote.
-    fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>>;
+    /// Returns its term and node id, which openraft calls a vote. If `closed` is the only other voter,
+    /// this replica is in every quorum, and need not lead.
+    fn confirm(&self, closed: Option<NodeId>) -> BoxFuture<'static, Result<Vote, String>>;
     /// What the replica knows about the start of its partition.
     fn start(&self) -> &LogStart;
     /// The replica's log.
@@ -138,9 +139,8 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// split between an earlier and a much later time, and this node has the later time.
     fn is_clock_suspect(&self) -> bool;
 
-    /// Whether this node has a storage problem: its disk is nearly full or hangs, or its metadata
-    /// replica has failed.
-    fn is_low_on_space(&self) -> bool;
+    /// What is wrong with this node's storage, if anything.
+    fn storage_fault(&self) -> Option<StorageFault>;
 
     /// The state of this node's disk.
     fn space(&self) -> DiskSpace;

@@ -122,7 +122,9 @@ impl Shared {
         let mut closed = closed(&partition.replica.log);
         let cleanable = configs.cleanable(partition, decided);
         closed.retain(|segment| segment.end <= cleanable);
-        let to = state.due(policy, now, &closed);
+        // No further write can raise the dirty ratio of a full partition.
+        let eager = CompactionPolicy { dirty_permille_min: 0, ..*policy };
+        let to = state.due(partition.reached_size_limit().map_or(policy, |_| &eager), now, &closed);
         let mature_to = self.check_replicas(partition, &state, now).await;
         let tombstones_to = state
             .tombstones_due(policy, now)

@@ -11,6 +11,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use tidelog_log::disk::Measurement;
 
 use tokio::time::{Instant, timeout};
 use tracing::{error, info, warn};
@@ -32,6 +33,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The disk counts as hanging when a write or fsync takes this long. If this is too short, leaders
 /// move whenever a busy disk stalls. If it is too long, their partitions stay unavailable.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
+
+/// A new replica or segment takes several inodes, so a failed attempt leaves a few free.
+const INODES_MIN: u64 = 16;
+
+/// Whether the disk has bytes, but no inodes. Some file systems make inodes from their free bytes.
+pub(super) fn lacks_inodes(measurement: &Measurement, free_min: u64) -> bool {
+    measurement.free >= free_min.max(1 << 20)
+        && measurement.free_inodes.is_some_and(|inodes| inodes < INODES_MIN)
+}
 
 /// Tracks the oldest unfinished disk flush: its id, and since when it has been the oldest.
 struct Oldest {
@@ -81,7 +91,8 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
                 match answer {
                     Ok(measurement) => {
                         (was_logged, free) = (false, measurement.free);
-                        shared.measured.send_replace(Some(measurement));
+                        let before = shared.measured.send_replace(Some(measurement));
+                        log_inodes(before.as_ref(), &measurement, config.free_min);
                     }
                     Err(err) if !was_logged => {
                         was_logged = true;
@@ -149,6 +160,15 @@ fn level(before: DiskSpace, free: u64, free_min: u64, waiting: usize) -> DiskSpa
     if now < before { at(free / 11 * 10).min(before) } else { now }
 }
 
+fn log_inodes(before: Option<&Measurement>, now: &Measurement, free_min: u64) {
+    let lacked = before.is_some_and(|before| lacks_inodes(before, free_min));
+    match (lacked, lacks_inodes(now, free_min)) {
+        (false, true) => error!(free_inodes = now.free_inodes, "the disk is out of inodes"),
+        (true, false) => info!(free_inodes = now.free_inodes, "the disk has free inodes again"),
+        _ => {}
+    }
+}
+
 fn log_change(before: DiskSpace, now: DiskSpace, free_bytes: u64, free_min: u64, waiting: usize) {
     match now {
         DiskSpace::Hangs => {
@@ -159,7 +179,10 @@ fn log_change(before: DiskSpace, now: DiskSpace, free_bytes: u64, free_min: u64,
             );
         }
         DiskSpace::Full => {
-            error!(free_bytes, waiting, "the disk is full: writes are waiting for free space");
+            error!(
+                free_bytes,
+                waiting, "the disk is full or out of inodes: writes are waiting for free space"
+            );
         }
         DiskSpace::Enough if before == DiskSpace::Hangs => info!("the disk is responding again"),
         DiskSpace::Enough => info!(free_bytes, free_min, "the disk has enough free space again"),

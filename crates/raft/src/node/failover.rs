@@ -1,5 +1,6 @@
-//! Moves leadership when a peer fails or the local disk fills up.
+//! Moves leadership when a peer fails, a link is cut or the local disk fills up.
 
+use crate::link::peers::Liveness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,9 @@ const TAKE_OVER_STEP_MAX: Duration = Duration::from_secs(1);
 
 /// The interval between attempts to transfer leadership away from a full disk.
 const HAND_OVER_EVERY: Duration = Duration::from_millis(500);
+
+/// The interval between checks for cut links, while a peer is unreachable.
+const CUT_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts a failover for the affected Raft groups whenever a peer dies.
 pub(super) async fn follow_deaths(shared: Arc<Shared>, mut died: mpsc::UnboundedReceiver<NodeId>) {
@@ -93,5 +97,32 @@ pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
         // leader would keep rejecting writes.
         join_all(commands.iter().map(|replica| replica.hand_over(&healthy))).await;
         sleep(HAND_OVER_EVERY).await;
+    }
+}
+
+/// Transfers the leadership of each Raft group with a running member that this node cannot reach, to a
+/// voter that reaches all of them. That member would otherwise lag for as long as the link is cut.
+pub(super) async fn hand_over_when_cut(shared: Arc<Shared>) {
+    let peers = &shared.peers;
+    let mut liveness = peers.liveness();
+    let has_dead = |all: &Liveness| all.values().any(|status| *status == PeerStatus::Dead);
+    while liveness.wait_for(has_dead).await.is_ok() {
+        shared.ticker.tick(CUT_CHECK_EVERY).await;
+        let cut_off = peers.cut_off();
+        if cut_off.is_empty() {
+            continue;
+        }
+        let (live, unfit) = (peers.live(), peers.unfit_to_lead());
+        let (running, fit) = (&live | &cut_off, &live - &unfit);
+        let hand_over = async |replica: &Arc<Replica>| {
+            let members = &replica.all() & &running;
+            if !members.is_disjoint(&cut_off) {
+                let reaches_all = |node: &NodeId| !peers.reachability.misses_any(*node, &members);
+                replica.hand_over(&fit.iter().copied().filter(reaches_all).collect_tree()).await;
+            }
+        };
+        let mut led = shared.replicas();
+        led.retain(|replica| replica.leadership.borrow().ready);
+        join_all(Vec::from_iter(led.iter().map(hand_over))).await;
     }
 }

@@ -29,7 +29,7 @@ impl Node {
         config: log::Config,
         first: Option<NewEntry>,
     ) -> Result<(Arc<Log>, Option<Discarded>), Error> {
-        let (env, shared) = (self.log_env(), &self.shared);
+        let (env, shared) = (self.shared.log_env(), &self.shared);
         let opened = if self.holds(group) {
             let open =
                 move || (Log::open(env.clone(), group, config), Log::has_torn_marker(&env, group));
@@ -103,7 +103,7 @@ fn report_recovery(opened: log::Opened, counters: &scrub::Counters) -> Arc<Log> 
         warn!(%group, bytes = opened.torn_bytes, "discarded an incomplete write at the end of the log; checking with the other replicas that no committed entry was lost");
     }
     for segment in opened.damaged_starts {
-        error!(%group, %segment, "discarded a corrupt snapshot file; the log entries are unaffected");
+        error!(%group, %segment, "replica repaired: replaced a corrupt snapshot file from its backup or from the log");
         counters.found();
         counters.repaired();
     }

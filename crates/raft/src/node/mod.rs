@@ -250,6 +250,7 @@ impl Node {
         tasks.spawn(compaction::compact(Arc::clone(&shared)).boxed());
         tasks.spawn(maintenance::save_votes(Arc::clone(&shared)).boxed());
         tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)).boxed());
+        tasks.spawn(failover::hand_over_when_cut(Arc::clone(&shared)).boxed());
         tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects).boxed());
         tasks.spawn(prefix_repair::repair_prefixes(Arc::clone(&shared)).boxed());
         tasks.spawn(divergence::quarantine_diverged(node.clone(), divergences).boxed());
@@ -357,14 +358,16 @@ impl Node {
     fn commands_log_config(&self) -> log::Config {
         self.log_config(self.shared.config.commands_segment_bytes)
     }
+}
 
+impl Shared {
     fn log_env(&self) -> log::Env {
         log::Env {
-            disk: Arc::clone(&self.shared.env.disk),
-            data: self.shared.config.data_dir.clone(),
-            votes: Arc::clone(&self.shared.votes),
-            flusher: Arc::clone(&self.shared.env.flusher),
-            generations: Arc::clone(&self.shared.env.entropy),
+            disk: Arc::clone(&self.env.disk),
+            data: self.config.data_dir.clone(),
+            votes: Arc::clone(&self.votes),
+            flusher: Arc::clone(&self.env.flusher),
+            generations: Arc::clone(&self.env.entropy),
         }
     }
 }

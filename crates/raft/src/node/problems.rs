@@ -64,6 +64,10 @@ impl Shared {
         };
     }
 
+    pub(super) fn is_closed(&self, group: RaftGroupId) -> bool {
+        self.problems.closed.locked().contains_key(&group)
+    }
+
     /// Records how the latest repair of a closed replica ended. The budget reports a lack of space.
     pub(super) fn record_repair(&self, group: RaftGroupId, err: Option<&RepairError>) {
         if let Some(closed) = self.problems.closed.locked().get_mut(&group) {

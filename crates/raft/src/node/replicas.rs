@@ -242,7 +242,7 @@ impl Node {
         let repair_guard = RepairGuard::take(&self.shared, group);
         let _repair_guard = repair_guard.map_err(|err| io::Error::other(err.to_string()))?;
         self.close_catch_up_log(group).await?;
-        let env = self.log_env();
+        let env = self.shared.log_env();
         if env.votes.get(group).is_none() {
             // `votes.log` has no record of the replica. If it has no directory either, it was
             // assigned to this node but never created, so there is nothing to delete.
@@ -279,7 +279,7 @@ impl Node {
         self.shared.set_closed(group, Some("it is corrupt, and is being repaired".to_owned()));
         // Mark the log as corrupt on disk. Otherwise the next open could mistake the corruption for
         // a write that a crash interrupted, and truncate the log.
-        let env = self.log_env();
+        let env = self.shared.log_env();
         let last = replica.log.segments().last().map(|segment| segment.first_index);
         let has_diverged = replica.divergence.is_found();
         let mark = move || match has_diverged {

@@ -12,13 +12,14 @@ use tidelog_types::{DiskUsage, RaftGroupId, Timestamp};
 use tonic::Status;
 
 use super::Shared;
+use super::disk_monitor::lacks_inodes;
 use crate::environment::executor::Executor;
 use crate::link::heartbeat_tracker::HeartbeatTracker;
 use crate::link::peer::Pace;
 use crate::link::peers::Peers;
 use crate::link::server::{Host, RequestHandler};
 use crate::replica::completeness::Completeness;
-use crate::store::disk_space::DiskSpace;
+use crate::store::disk_space::{DiskSpace, StorageFault};
 use crate::store::space_budget::SpaceBudget;
 
 impl Host for Shared {
@@ -49,10 +50,17 @@ impl Host for Shared {
         Box::pin(self.serve_survey(asked))
     }
 
-    fn is_low_on_space(&self) -> bool {
+    fn storage_fault(&self) -> Option<StorageFault> {
+        let measured = *self.measured.borrow();
         let metadata = self.replica(RaftGroupId::METADATA);
-        *self.space.borrow() != DiskSpace::Enough
-            || metadata.is_some_and(|it| it.failure().is_some())
+        match self.space() {
+            DiskSpace::Hangs => Some(StorageFault::Hangs),
+            _ if measured.is_some_and(|it| lacks_inodes(&it, self.config.free_min)) => {
+                Some(StorageFault::NoInodes)
+            }
+            DiskSpace::Enough => metadata?.failure().map(|_| StorageFault::MetadataFailed),
+            DiskSpace::Low | DiskSpace::VeryLow | DiskSpace::Full => Some(StorageFault::LowSpace),
+        }
     }
 
     fn is_clock_suspect(&self) -> bool {
@@ -60,7 +68,7 @@ impl Host for Shared {
     }
 
     fn disk_usage(&self) -> Option<DiskUsage> {
-        let Measurement { free, used, file_system } = (*self.measured.borrow())?;
+        let Measurement { free, used, file_system, .. } = (*self.measured.borrow())?;
         let total = used?.saturating_add(free);
         Some(DiskUsage { total, free, reserve: self.config.free_min, file_system })
     }

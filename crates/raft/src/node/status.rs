@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tidelog_types::{CollectTree, DiskUsage, NodeId, RaftGroupId};
+use tidelog_types::{BrokerId, CollectTree, DiskUsage, NodeId, RaftGroupId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -11,7 +11,7 @@ use super::Node;
 use crate::link::peer::PeerStatus;
 use crate::link::reachability::OneWayLink;
 use crate::link::server::Host;
-use crate::store::disk_space::DiskSpace;
+use crate::store::disk_space::{DiskSpace, StorageFault};
 
 /// A node's counters since it started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,6 +49,26 @@ impl Node {
     #[must_use]
     pub fn live(&self) -> BTreeSet<NodeId> {
         self.shared.peers.live()
+    }
+
+    /// Like [`Node::live`], with the nodes that most others reach although this one cannot.
+    #[must_use]
+    pub fn running(&self) -> BTreeSet<NodeId> {
+        let mut nodes = self.live();
+        nodes.extend(self.shared.peers.cut_off());
+        nodes
+    }
+
+    /// The pairs of running brokers that can connect in neither direction.
+    #[must_use]
+    pub fn cut_links(&self) -> BTreeSet<(BrokerId, BrokerId)> {
+        self.shared.peers.reachability.cut_links()
+    }
+
+    /// Whether `node` can connect to all running members of the local replica's Raft group.
+    #[must_use]
+    pub fn reaches_members(&self, node: NodeId, group: RaftGroupId) -> bool {
+        !self.shared.peers.reachability.misses_any(node, &(&self.members(group) & &self.running()))
     }
 
     /// Whether `node` responds to a probe that is sent now. [`Node::live`] still lists a node for a
@@ -108,7 +128,7 @@ impl Node {
     /// - its clock may be far ahead, since a leader's timestamps decide when records expire.
     #[must_use]
     pub fn should_lead(&self) -> bool {
-        !self.shared.is_low_on_space()
+        self.shared.storage_fault().is_none()
             && !self.shared.is_clock_suspect()
             && !self.shared.pace().is_slow
     }
@@ -138,6 +158,12 @@ impl Node {
         self.shared.heartbeats.is_lagging(group, voter)
     }
 
+    /// Whether [`Node::is_lagging`] holds for any voter.
+    #[must_use]
+    pub fn has_lagging_voters(&self) -> bool {
+        self.shared.heartbeats.has_lagging()
+    }
+
     /// Whether this node has noticed a restart of `node` after `time`.
     #[must_use]
     pub fn has_restarted_since(&self, node: NodeId, time: Instant) -> bool {
@@ -160,12 +186,12 @@ impl Node {
         self.shared.peers.unfit_to_lead().into_iter().chain(me).collect_tree()
     }
 
-    /// Returns the nodes that are unfit to lead because of their storage. They should not get new
-    /// replicas either.
+    /// Returns the live nodes that are unfit to lead because of their storage. They should not get
+    /// new replicas either.
     #[must_use]
-    pub fn low_on_space(&self) -> BTreeSet<NodeId> {
-        let me = self.shared.is_low_on_space().then_some(self.id());
-        self.shared.peers.low_on_space().into_iter().chain(me).collect_tree()
+    pub fn storage_faults(&self) -> BTreeMap<NodeId, StorageFault> {
+        let own = self.shared.storage_fault().map(|fault| (self.id(), fault));
+        self.shared.peers.storage_faults().into_iter().chain(own).collect_tree()
     }
 
     /// Returns the node's counters.

@@ -229,11 +229,12 @@ impl Partition {
         self.replica.linearize().await.map_err(rejected)
     }
 
-    /// Whether the process has just been paused. A leader must then call [`Partition::linearize`] before
-    /// it reports its high watermark, even if it still counts as ready.
+    /// Whether the followers could have elected another leader, because the process was paused or most of
+    /// them are silent. A leader must then call [`Partition::linearize`] before it reports its high
+    /// watermark, even if it still counts as ready.
     #[must_use]
-    pub fn was_paused(&self) -> bool {
-        self.replica.was_paused()
+    pub fn may_be_deposed(&self) -> bool {
+        self.replica.may_be_deposed()
     }
 
     /// Records that a client waits for this partition, so that its election goes before those of
@@ -271,12 +272,18 @@ impl Partition {
         self.replica.log.bytes()
     }
 
-    /// Like [`Self::log_bytes`], without the segments that have no record at or above the log start.
+    /// The size of an unfinished copy of the leader's records, which will replace the log.
     #[must_use]
-    pub fn retained_bytes(&self) -> u64 {
-        self.replica
-            .log
-            .bytes_of(self.watermarks().progress.log_start..tidelog_types::Offset(u64::MAX))
+    pub fn copy_bytes(&self) -> u64 {
+        self.replica.log.copy_bytes()
+    }
+
+    /// Returns [`PartitionConfig::bytes_max`] if the retained records have reached it.
+    #[must_use]
+    pub fn reached_size_limit(&self) -> Option<u64> {
+        let bytes_max = self.config.locked().bytes_max?;
+        let log_start = self.progress.borrow().log_start;
+        (self.replica.log.bytes_from(log_start) >= bytes_max).then_some(bytes_max)
     }
 
     /// Applies a change of the topic's configuration.

@@ -1,5 +1,6 @@
 //! Deletes a partition's old records by age and by size.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,6 +13,7 @@ use super::Partition;
 use super::read::ReadError;
 use super::sequencing::requests::ControlRequest;
 use super::settings::{LatestConfigs, PartitionConfig};
+use crate::environment::executor;
 use crate::replica::leadership::Role;
 
 impl Partition {
@@ -24,7 +26,14 @@ impl Partition {
         // Mark the active segment to be rolled if it has expired. The roll happens only when the
         // next entry is appended, so in an idle partition the leader must append an entry itself.
         let lag_max = config.compaction.and_then(|policy| policy.lag_max);
-        let age = config.retention.into_iter().chain(lag_max).min();
+        // A full partition rolls at once, because only closed segments are compacted, evicted or deleted.
+        let is_full = self.reached_size_limit().is_some();
+        let age = config
+            .retention
+            .into_iter()
+            .chain(lag_max)
+            .chain(is_full.then_some(Duration::ZERO))
+            .min();
         let lacks_entry = age.is_some_and(|age| log.roll_expired(age, here));
         if !log.has_closed()
             && config.compaction.is_none()
@@ -41,8 +50,11 @@ impl Partition {
         // If the clock has jumped ahead, don't delete by age. The size limit still applies, unless
         // the partition has a minimum age.
         let by = now.unwrap_or(Timestamp(i64::MIN));
+        let kept_bytes = config.retention_bytes.filter(|_| is_full);
+        let excess_end = self.excess_end(kept_bytes).await;
         let due = |config: PartitionConfig| {
             let mut to = self.expired(by, config.retention, config.retention_bytes);
+            to = to.max(excess_end.filter(|_| config.retention_bytes == kept_bytes));
             if let Some(age) = latest.age_min(self) {
                 to = to.min(self.expired(by, Some(age), None));
             }
@@ -61,6 +73,19 @@ impl Partition {
             // The next retention check retries, here or on the partition's next leader.
             tracing::debug!(group = %self.replica.group, %err, "cannot apply retention");
         }
+    }
+
+    /// The end of the records that exceed `retention_bytes`, even within a segment. A full partition
+    /// could otherwise wait for ever for the writes that would push a whole segment beyond that size.
+    async fn excess_end(&self, retention_bytes: Option<u64>) -> Option<Offset> {
+        let bytes = retention_bytes.filter(|_| self.archived().is_none())?;
+        let log = Arc::clone(&self.replica.log);
+        // After a failed read, the next check tries again.
+        let end = executor::run(&*self.executor, move || log.offset_keeping(bytes))
+            .await
+            .ok()?
+            .ok()??;
+        Some(end.min(self.progress.borrow().high_watermark))
     }
 
     /// The first offset that retention would keep if it deleted the records that were appended before

@@ -22,6 +22,9 @@ pub struct PartitionConfig {
     pub retention: Option<Duration>,
     /// The log size above which the oldest closed segments may be deleted. `None` is unlimited.
     pub retention_bytes: Option<u64>,
+    /// The size of the retained records at which producers are refused, and at which rolling, retention
+    /// and compaction stop waiting for further writes. `None` is unlimited.
+    pub bytes_max: Option<u64>,
     /// The age at which a segment rolls even if it is not full.
     pub segment_age: Duration,
     /// The compaction policy, or `None` if the log is not compacted.
@@ -40,6 +43,7 @@ impl Default for PartitionConfig {
             segment_bytes: 64 * 1024 * 1024,
             retention: Some(Duration::from_secs(7 * 24 * 60 * 60)),
             retention_bytes: None,
+            bytes_max: None,
             segment_age: Duration::from_secs(7 * 24 * 60 * 60),
             compaction: None,
             durability: Durability::Fsync,

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use tidelog_types::NodeId;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -159,10 +160,16 @@ impl RequestHandler for Replica {
         })
     }
 
-    fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>> {
+    fn confirm(&self, closed: Option<NodeId>) -> BoxFuture<'static, Result<Vote, String>> {
         let replica = self.clone();
         Box::pin(async move {
-            replica.linearize().await.map_err(|err| err.to_string())?;
+            let is_in_every_quorum = closed.is_some_and(|other| replica.is_paired_with(other));
+            if is_in_every_quorum {
+                // This fails if the replica may have lost entries itself.
+                replica.may_campaign()?;
+            } else {
+                replica.linearize().await.map_err(|err| err.to_string())?;
+            }
             if let Completeness::Missing(missing) = replica.completeness() {
                 return Err(format!("the leader cannot be copied yet: {missing}"));
             }
@@ -170,7 +177,11 @@ impl RequestHandler for Replica {
             // Check that we still lead: a leader of a later term may have contacted us since the
             // quorum confirmed our leadership.
             let leads = vote.leader_id.voted_for == replica.me && vote.is_committed();
-            if leads { Ok(vote) } else { Err("this broker is no longer the leader".to_owned()) }
+            if leads || is_in_every_quorum {
+                Ok(vote)
+            } else {
+                Err("this broker is no longer the leader".to_owned())
+            }
         })
     }
 

@@ -233,6 +233,15 @@ impl Replica {
         self.metrics().membership_config.membership().nodes().map(|(node, ())| *node).collect_tree()
     }
 
+    /// Whether this replica and `other` are the only voters. Every commit then needs this replica, and so
+    /// does every change of the voters.
+    pub(crate) fn is_paired_with(&self, other: NodeId) -> bool {
+        latest(&self.raft.metrics(), |metrics| {
+            let configs = metrics.membership_config.membership().get_joint_config();
+            matches!(&configs[..], [voters] if *voters == BTreeSet::from([self.me, other]))
+        })
+    }
+
     /// Whether the voters other than the `lost` nodes still form a quorum. During a membership
     /// change (joint consensus), that takes a majority of both the old and the new voters.
     pub(crate) fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool {
@@ -256,8 +265,14 @@ impl Replica {
     }
 
     /// Whether this replica may have lost its leadership without noticing yet.
-    pub(crate) fn was_paused(&self) -> bool {
+    pub(crate) fn may_be_deposed(&self) -> bool {
+        let is_silent =
+            |voter: &&NodeId| **voter != self.me && self.failover.peers.may_have_lost_us(**voter);
         self.liveness.tracker.was_paused()
+            || latest(&self.raft.metrics(), |metrics| {
+                let mut configs = metrics.membership_config.membership().get_joint_config().iter();
+                configs.any(|voters| voters.iter().filter(is_silent).count() * 2 > voters.len())
+            })
     }
 
     /// Resets the replication backoff for `node`, which is reachable again.

@@ -83,6 +83,15 @@ enum Current {
     Installed(Checkpoint),
 }
 
+impl Current {
+    const fn index(&self) -> LogIndex {
+        match self {
+            Self::Segment(index) => *index,
+            Self::Installed(checkpoint) => checkpoint.index,
+        }
+    }
+}
+
 impl Applier {
     /// Restores the state machine from the log's newest checkpoint. openraft then applies the later
     /// entries.
@@ -374,8 +383,33 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             || io::Error::other("cannot build a snapshot: the log has no snapshot file yet");
         failpoint!("replica", "snapshot", Before);
         let start = self.start.take().ok_or_else(missing)??.ok_or_else(missing)?;
-        *self.snapshot.locked() = Some(Current::Segment(start.index));
+        {
+            // openraft builds in another task, so it may have installed a later snapshot meanwhile.
+            let mut current = self.snapshot.locked();
+            if current.as_ref().is_none_or(|current| current.index() <= start.index) {
+                *current = Some(Current::Segment(start.index));
+            }
+        }
         failpoint!("replica", "snapshot", After);
         as_snapshot(start)?.ok_or_else(missing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_late_build_keeps_the_snapshot_that_was_installed_meanwhile() {
+        let last = Some(LogPosition { index: LogIndex(4), ..LogPosition::default() });
+        let start = Checkpoint {
+            index: LogIndex(5),
+            frontier: LogTail { last, ..LogTail::default() },
+            machine: membership_codec::encode_stored(&StoredMembership::default()),
+        };
+        let snapshot = Arc::new(Mutex::new(Some(Current::Segment(LogIndex(9)))));
+        let mut builder = Builder { start: Some(Ok(Some(start))), snapshot: Arc::clone(&snapshot) };
+        builder.build_snapshot().await.unwrap();
+        assert_eq!(snapshot.locked().as_ref().map(Current::index), Some(LogIndex(9)));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::time::Duration;
+use tidelog_proto::v1;
 
 use tidelog_log as log;
 use tidelog_types::RaftGroupId;
@@ -26,6 +27,50 @@ pub enum DiskSpace {
     /// A write has been stuck for seconds, whatever the free space. The node gives up its
     /// leaderships.
     Hangs,
+}
+
+/// Why a node should neither lead nor receive new replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+pub enum StorageFault {
+    /// The free space is below the minimum.
+    #[display("the disk is nearly full")]
+    LowSpace,
+    /// The file system can create almost no more files.
+    #[display("the disk is out of inodes")]
+    NoInodes,
+    /// A write has been stuck for seconds.
+    #[display("the disk is not responding")]
+    Hangs,
+    /// The replica of the metadata has stopped.
+    #[display("the metadata replica has failed")]
+    MetadataFailed,
+}
+
+impl StorageFault {
+    /// Whether the node's replicas must be rebuilt elsewhere if the fault lasts. A full disk is
+    /// relieved instead.
+    #[must_use]
+    pub const fn is_failure(self) -> bool {
+        !matches!(self, Self::LowSpace)
+    }
+
+    pub(crate) const fn to_proto(self) -> v1::StorageFault {
+        match self {
+            Self::LowSpace => v1::StorageFault::LowSpace,
+            Self::NoInodes => v1::StorageFault::NoInodes,
+            Self::Hangs => v1::StorageFault::Hangs,
+            Self::MetadataFailed => v1::StorageFault::MetadataFailed,
+        }
+    }
+
+    pub(crate) const fn from_proto(fault: v1::StorageFault) -> Self {
+        match fault {
+            v1::StorageFault::LowSpace | v1::StorageFault::Unspecified => Self::LowSpace,
+            v1::StorageFault::NoInodes => Self::NoInodes,
+            v1::StorageFault::Hangs => Self::Hangs,
+            v1::StorageFault::MetadataFailed => Self::MetadataFailed,
+        }
+    }
 }
 
 /// The retry interval for a truncation or snapshot install on a full disk. It is long because a

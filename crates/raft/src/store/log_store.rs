@@ -30,6 +30,9 @@ const REPLICATION_BYTES_MAX: usize = 1024 * 1024;
 /// How often a read that found corruption is retried, to see whether the data has been repaired.
 const REPAIR_CHECK: Duration = Duration::from_millis(200);
 
+/// How long one read for replication waits for a repair.
+const REPAIR_WAIT_MAX: Duration = Duration::from_millis(500);
+
 /// The maximum bytes of entries read at a time for applying, so that a restart doesn't load a whole
 /// log at once.
 const APPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -165,10 +168,13 @@ impl LogStore {
         }
         // If the entries are corrupt, wait for them to be repaired. Waiting stalls only the
         // follower that needs them. Returning an error would stop the leader, which may be the only
-        // replica with the whole log.
+        // replica with the whole log. But openraft runs no command behind a purge until this read ends.
+        // So the wait ends with no entries, which openraft sends as a heartbeat before it reads again.
         let load = move |log: &Log| log.load(range.clone(), REPLICATION_BYTES_MAX);
-        let entries =
-            self.read(Duration::MAX, load).await?.map_err(|err| self.storage_error(err))?;
+        let entries = match self.read(REPAIR_WAIT_MAX, load).await? {
+            Err(err) if err.is_damage() && !*self.closing.borrow() => Vec::new(),
+            entries => entries.map_err(|err| self.storage_error(err))?,
+        };
         entries.into_iter().map(entry::from_log).collect()
     }
 

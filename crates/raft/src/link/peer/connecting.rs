@@ -54,7 +54,7 @@ impl Peer {
                     // removed.
                     self.set_status(PeerStatus::Dead);
                 }
-                self.sinks.reachability.set_unreachable(self.node, false);
+                self.sinks.reachability.set_status(self.node, PeerStatus::Unknown);
                 // Wait for a new address. The channel cannot close, because `self` owns its sender.
                 if addresses.changed().await.is_err() {
                     return;

@@ -5,6 +5,7 @@
 
 mod connecting;
 
+use crate::store::disk_space::StorageFault;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
@@ -133,7 +134,7 @@ struct Observed {
     pace: Pace,
     round_trips: RoundTrips,
     disk: Option<DiskUsage>,
-    low_on_space: bool,
+    storage_fault: Option<StorageFault>,
     rejects_records: bool,
     clock_in_doubt: bool,
     cannot_reach_us: bool,
@@ -243,9 +244,9 @@ impl Peer {
         self.observed.locked().disk
     }
 
-    /// Whether the peer's last probe response reported a nearly full disk.
-    pub(crate) fn is_low_on_space(&self) -> bool {
-        self.observed.locked().low_on_space
+    /// The fault in the peer's last probe response.
+    pub(crate) fn storage_fault(&self) -> Option<StorageFault> {
+        self.observed.locked().storage_fault
     }
 
     /// Whether the peer's last probe response reported a disk that takes no replicated records.
@@ -253,11 +254,11 @@ impl Peer {
         self.observed.locked().rejects_records
     }
 
-    /// Whether the peer reported a nearly full disk or a possibly skewed clock, or that it is slow
+    /// Whether the peer reported a storage fault or a possibly skewed clock, or that it is slow
     /// or restarting.
     pub(crate) fn is_unfit_to_lead(&self) -> bool {
         let observed = self.observed.locked();
-        observed.low_on_space
+        observed.storage_fault.is_some()
             || observed.clock_in_doubt
             || observed.is_restarting
             || observed.pace.is_slow
@@ -320,7 +321,8 @@ impl Peer {
             reserve: disk.reserve_bytes,
             file_system: disk.file_system,
         });
-        self.observed.locked().low_on_space = reply.low_on_space;
+        self.observed.locked().storage_fault =
+            reply.low_on_space.then(|| StorageFault::from_proto(reply.storage_fault()));
         self.observed.locked().rejects_records = reply.rejects_records;
         match reply.below_free_min.unwrap_or(reply.rejects_records) {
             true => self.sinks.below_free_min.write_locked().insert(self.node),
@@ -394,7 +396,7 @@ impl Peer {
     }
 
     fn set_status(&self, status: PeerStatus) {
-        self.sinks.reachability.set_unreachable(self.node, status == PeerStatus::Dead);
+        self.sinks.reachability.set_status(self.node, status);
         if self.status.send_if_modified(|known| std::mem::replace(known, status) != status) {
             info!(node = %self.node, ?status, "peer status changed");
             if status == PeerStatus::Dead {

@@ -1,6 +1,7 @@
 //! Visits all replicas: builds the lists of the coalesced heartbeats, and starts the timers of the
 //! replicas that those no longer cover.
 
+use crate::store::disk_space::DiskSpace;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +41,10 @@ impl Scan {
         let replicas = shared.replicas();
         let damaged = shared.damaged_replicas(&replicas).into_iter();
         scan.lagging.extend(damaged.map(|(group, _)| (group, shared.config.node)));
+        // An idle partition has no entry that would show the lag of a replica on a hung disk.
+        if *shared.space.borrow() == DiskSpace::Hangs {
+            scan.lagging.extend(replicas.iter().map(|replica| (replica.group, shared.config.node)));
+        }
         for replica in replicas {
             if let Some(listing) = replica.listing() {
                 scan.add(shared, support, &replica, listing);

@@ -55,7 +55,7 @@ impl Node {
     /// fsync may then have lost entries. This marks those logs, so that their replicas catch up before
     /// they open. Call this before opening any Raft group.
     pub(in crate::node) async fn detect_power_loss(&self) -> Result<(), Error> {
-        let (env, boot) = (self.log_env(), self.shared.env.boot.clone());
+        let (env, boot) = (self.shared.log_env(), self.shared.env.boot.clone());
         let path = self.shared.config.data_dir.join(BOOT_FILE);
         let begin = move || -> Result<usize, log::OpenError> {
             let io = |err| log::OpenError::Io { action: "write", path: path.clone(), source: err };
@@ -134,7 +134,7 @@ impl Node {
             self.shared.peers.waits.clear(group, Loss::UnsyncedWrites);
             if reading.start.is_some() {
                 self.close_catch_up_log(group).await?;
-                let env = self.log_env();
+                let env = self.shared.log_env();
                 let mark = move || Log::mark_damaged(&env, group);
                 self.shared.blocking(mark).await??;
                 let reason =
@@ -192,7 +192,7 @@ impl Node {
         if let Some(log) = self.shared.behind.find(group) {
             return Ok(log);
         }
-        let (env, config) = (self.log_env(), self.commands_log_config());
+        let (env, config) = (self.shared.log_env(), self.commands_log_config());
         let open = move || -> Result<Option<Arc<Log>>, log::OpenError> {
             let salvaged = Log::salvage(&env, group, &config)?;
             // A corrupt log may lack more than its last entries, so it needs a full repair instead.

@@ -26,7 +26,7 @@ impl Node {
     /// The log has other damage, or the disk failed.
     pub async fn rebuild_checkpoint(&self, group: RaftGroupId) -> Result<(), RepairError> {
         let _guard = RepairGuard::take(&self.shared, group)?;
-        let (env, config, me) = (self.log_env(), self.commands_log_config(), self.id());
+        let (env, config, me) = (self.shared.log_env(), self.commands_log_config(), self.id());
         let rebuild = move || {
             let log = Log::open_for_rebuild(env, group, config)?;
             let replaced = first_state(&log, me).and_then(|state| log.replace_checkpoints(state));

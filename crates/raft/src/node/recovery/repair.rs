@@ -6,6 +6,8 @@
 //!   just confirmed. It must copy the whole log: the replica may have acked the entries that it
 //!   lost, and with a shorter log it could elect a leader that lacks them. If the replica had voted
 //!   in a later term than the leader's, it keeps that vote, which other nodes may never have seen.
+//! - Of two voters, each is in every quorum and has every committed entry. So the other one takes the
+//!   leader's place in the repair. It cannot be elected without the quarantined replica.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,7 +99,7 @@ impl Node {
         if let Some(hooks) = shared.peers.hooks() {
             hooks.record(RecoveryEvent::RepairAttempt { node: self.id(), group });
         }
-        let env = self.log_env();
+        let env = self.shared.log_env();
         if shared.blocking(move || Log::is_behind(&env, group)).await?? {
             return self.catch_up(group, voters).await;
         }
@@ -108,13 +110,13 @@ impl Node {
         }
         // Without a leader, leave the files untouched too, so that an operator can restore them.
         let peer = self.find_leader(group, voters).await?;
-        let (env, config) = (self.log_env(), self.commands_log_config());
+        let (env, config) = (self.shared.log_env(), self.commands_log_config());
         let salvaged = shared.blocking(move || Log::salvage(&env, group, &config)).await??;
         let from = match &salvaged {
             Salvaged::Prefix(log) => log.log_tail().next_index(),
             Salvaged::Nothing => LogIndex::ZERO,
         };
-        let reading = LogStream::open(&peer, group, from, None).await;
+        let reading = LogStream::for_repair(&peer, group, from).await;
         let mut reading =
             reading.map_err(|status| RepairError::NoHelp(status.message().to_owned()))?;
         self.follow_vote(group, reading.vote.as_ref()).await?;
@@ -124,7 +126,7 @@ impl Node {
             // If the leader sent a snapshot, it has deleted the entries before it. We don't need
             // those entries either, so start from the snapshot.
             (start, _) => {
-                let (env, config) = (self.log_env(), self.commands_log_config());
+                let (env, config) = (self.shared.log_env(), self.commands_log_config());
                 let start = start.map(|start| start.checkpoint);
                 shared
                     .blocking(move || Log::begin_again(&env, group, &config, start.as_ref()))
@@ -147,7 +149,7 @@ impl Node {
         filled
     }
 
-    /// Returns the voter that a quorum confirms as the leader.
+    /// Returns the voter that a quorum confirms as the leader, or the only other voter.
     async fn find_leader(
         &self,
         group: RaftGroupId,
@@ -156,7 +158,7 @@ impl Node {
         let mut responses = Vec::new();
         for voter in voters.iter().filter(|voter| **voter != self.id()) {
             let peer = self.shared.peers.get(*voter);
-            match LogStream::open(&peer, group, LogIndex(u64::MAX), None).await {
+            match LogStream::for_repair(&peer, group, LogIndex(u64::MAX)).await {
                 Ok(mut empty) => return Ok(empty.next().await.map(|_| peer)?),
                 Err(status) => {
                     responses.push(format!("broker {}: {}", voter.broker, status.message()))
@@ -188,7 +190,7 @@ impl Node {
         group: RaftGroupId,
         vote: Option<&Vote>,
     ) -> Result<(), RepairError> {
-        let vote = vote.filter(|vote| vote.is_committed()).map(stored_vote);
+        let vote = vote.map(stored_vote);
         let vote = vote.ok_or_else(|| {
             RepairError::NoHelp(
                 "the leader's response does not confirm that it was elected".to_owned(),
@@ -243,7 +245,7 @@ impl Node {
                 .await?;
         self.shared.blocking(move || copy.finish(snapshot.checkpoint)?.install()).await??;
         let bytes = log.bytes();
-        let reading = LogStream::open(leader, log.group(), log.first_index(), None).await?;
+        let reading = LogStream::for_repair(leader, log.group(), log.first_index()).await?;
         if reading.start.is_some() {
             return Err(RepairError::NoHelp("the leader has taken a newer snapshot".to_owned()));
         }
@@ -375,7 +377,7 @@ impl Node {
     /// Moves all of the log's files out of the way, so that the next repair attempt starts with an
     /// empty log.
     async fn discard(&self, log: &Arc<Log>) -> Result<(), RepairError> {
-        let (env, group) = (self.log_env(), log.group());
+        let (env, group) = (self.shared.log_env(), log.group());
         let discard = move || Log::set_aside(&env, group);
         Ok(self.shared.blocking(discard).await??)
     }

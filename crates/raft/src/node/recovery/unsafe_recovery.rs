@@ -8,19 +8,20 @@
 //!
 //! The lost nodes must never return. They may hold acked entries that the survivor lacks, and as a
 //! majority of the old membership they could elect a second leader. So every remaining broker
-//! durably fences them first.
+//! durably fences them first. A running node whose replica is damaged is not fenced. It marks that
+//! replica instead, which then opens only after a repair from the new leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_log::LogTail;
+use tidelog_log::{Log, LogTail};
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{
-    CollectTree, LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp,
+    CollectTree, LogIndex, LogPosition, NodeId, Offset, RaftGroupId, Term, Timestamp, with_sources,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -59,6 +60,8 @@ pub struct LogStatus {
     pub is_out: bool,
     /// Whether the replica must catch up after a power loss.
     pub is_behind: bool,
+    /// Whether the replica is offline until it is repaired from another one.
+    pub is_damaged: bool,
     /// Whether the replica is open, but its votes are restricted because it may have lost entries.
     pub is_restricted: bool,
     /// The term in which the replica leads, if it does.
@@ -101,17 +104,41 @@ impl Node {
         fence: Option<Duration>,
         groups: &[RaftGroupId],
     ) -> Result<BTreeMap<RaftGroupId, LogStatus>, RecoverError> {
+        let request = v1::SurveyRequest {
+            lost: lost.iter().map(|node| node.to_u64()).collect(),
+            fence: fence.is_some(),
+            hold_ms: fence.map_or(0, |held| u32::try_from(held.as_millis()).unwrap_or(u32::MAX)),
+            ..Default::default()
+        };
+        self.request_survey(node, request, groups).await
+    }
+
+    /// Like [`Node::survey`], but `node` first marks those of the replicas that are damaged. Restored
+    /// files or a disk that works again could otherwise revive their Raft groups beside the recovered ones.
+    ///
+    /// # Errors
+    /// `node` does not respond, or its disk fails.
+    pub async fn give_up_damaged(
+        &self,
+        node: NodeId,
+        groups: &[RaftGroupId],
+    ) -> Result<BTreeMap<RaftGroupId, LogStatus>, RecoverError> {
+        let request = v1::SurveyRequest { gives_up_damaged: true, ..Default::default() };
+        self.request_survey(node, request, groups).await
+    }
+
+    async fn request_survey(
+        &self,
+        node: NodeId,
+        mut request: v1::SurveyRequest,
+        groups: &[RaftGroupId],
+    ) -> Result<BTreeMap<RaftGroupId, LogStatus>, RecoverError> {
         let peer = self.shared.peers.get(node);
         let connection = peer.connection();
         let connection =
             connection.ok_or_else(|| RecoverError(format!("no connection to node {node}")))?;
-        let request = v1::SurveyRequest {
-            hello: Some(peer.hello()),
-            lost: lost.iter().map(|node| node.to_u64()).collect(),
-            fence: fence.is_some(),
-            hold_ms: fence.map_or(0, |held| u32::try_from(held.as_millis()).unwrap_or(u32::MAX)),
-            groups: groups.iter().map(|group| group.to_bytes().to_vec().into()).collect(),
-        };
+        request.hello = Some(peer.hello());
+        request.groups = groups.iter().map(|group| group.to_bytes().to_vec().into()).collect();
         let mut client = RaftServiceClient::new(connection.channel);
         let response = timeout(SURVEY_TIMEOUT, client.survey(request)).await;
         let response =
@@ -125,6 +152,7 @@ impl Node {
                 term: Term(standing.term),
                 is_out: standing.out,
                 is_behind: standing.behind,
+                is_damaged: standing.damaged,
                 is_restricted: standing.restricted,
                 leads: standing.leader_term.map(Term),
                 ..LogStatus::default()
@@ -175,7 +203,8 @@ impl Node {
     /// new membership entry.
     ///
     /// Every surviving node with a replica must have fenced the lost members
-    /// ([`Node::fence_nodes`]), and no surviving replica may be more up to date than this one.
+    /// ([`Node::fence_nodes`]), and no surviving replica may be more up to date than this one. The
+    /// `damaged` members must have given their replicas up ([`Node::give_up_damaged`]).
     ///
     /// # Errors
     /// The replica is not open, its Raft group still has a quorum, none of its members is fenced,
@@ -184,9 +213,10 @@ impl Node {
         &self,
         group: RaftGroupId,
         above: Term,
+        damaged: &BTreeSet<NodeId>,
     ) -> Result<LogPosition, RecoverError> {
         let shared = &self.shared;
-        let lost = self.lost();
+        let lost = &self.lost() | damaged;
         let not_here = || RecoverError(format!("this broker has no open replica of {group}"));
         let replica = shared.replica(group).ok_or_else(not_here)?;
         let members = replica.all();
@@ -255,7 +285,8 @@ impl Shared {
         let leads = leadership.filter(|now| now.role == Role::Leader).map(|now| now.term);
         let log = open.map(|replica| Arc::clone(&replica.log)).or_else(|| self.behind.find(group));
         let Some(log) = log else {
-            return Some(LogStatus { term, is_out, ..LogStatus::default() });
+            let is_damaged = self.is_closed(group);
+            return Some(LogStatus { term, is_out, is_damaged, ..LogStatus::default() });
         };
         let LogTail { last, next_offset, append_time, .. } = log.log_tail();
         let is_behind = is_out;
@@ -266,6 +297,7 @@ impl Shared {
             term,
             is_out,
             is_behind,
+            is_damaged: false,
             is_restricted,
             leads,
         })
@@ -328,13 +360,23 @@ impl Shared {
         for group in &asked.groups {
             let id = wire::group(group);
             let id = id.map_err(|err| Status::invalid_argument(err.to_string()))?;
+            let _lock = match asked.gives_up_damaged {
+                true => Some(self.replica_locks.lock(id).await),
+                false => None,
+            };
             let Some(standing) = self.log_status(id) else { continue };
+            if asked.gives_up_damaged && standing.is_damaged {
+                let env = self.log_env();
+                let marked = self.blocking(move || Log::mark_damaged(&env, id)).await?;
+                marked.map_err(|err| Status::internal(with_sources(&err)))?;
+            }
             standings.push(v1::GroupStanding {
                 group: group.clone(),
                 last: standing.last.map(wire::position_out),
                 term: standing.term.0,
                 out: standing.is_out,
                 behind: standing.is_behind,
+                damaged: standing.is_damaged,
                 restricted: standing.is_restricted,
                 leader_term: standing.leads.map(|term| term.0),
             });
