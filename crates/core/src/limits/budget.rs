@@ -90,6 +90,11 @@ impl Reservation {
         taken.is_ok()
     }
 
+    /// Like [`Self::grow`], but fails only if the budget is exceeded already.
+    pub(crate) fn overdraw(&mut self, bytes: usize) -> bool {
+        self.grow_to(bytes, self.budget.max.saturating_add(bytes))
+    }
+
     /// Releases everything above `bytes`.
     pub fn shrink_to(&mut self, bytes: usize) {
         let excess @ 1.. = self.bytes.saturating_sub(bytes) else { return };

@@ -121,6 +121,9 @@ pub fn memory_bytes_max(config: &Config) -> u64 {
 /// The memory to plan for one replica, in bytes. It leaves room for the queues of a busy one.
 pub const MEMORY_PER_REPLICA: u64 = 1 << 20;
 
+/// The memory for each ACL and each user, with the copies that a change and a snapshot make.
+pub const MEMORY_PER_ACL: u64 = 4 << 10;
+
 /// The files that a replica normally has open at most: its active segment, and a closed segment
 /// that is being read. An idle replica has only its active segment open.
 pub const OPEN_FILES_PER_REPLICA: u64 = 2;

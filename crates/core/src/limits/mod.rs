@@ -21,8 +21,8 @@ pub use capacity::Limit;
 pub use log::LimitLog;
 pub(crate) use memory::client_bytes;
 pub use memory::{
-    MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
-    open_files_max, total_memory_bytes_max, validations_max,
+    MEMORY_PER_ACL, MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max,
+    memory_bytes_max, open_files_max, total_memory_bytes_max, validations_max,
 };
 pub use memory::{SUBSCRIPTION_BYTES, decompression_budget};
 

@@ -5,7 +5,9 @@
 //! compressed ones, and those that get another codec, are validated on the compute threads, because
 //! that can take longer than Raft heartbeats can wait.
 
+use super::batch_memory::BatchMemory;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tidelog_metadata::ContentRules;
@@ -15,13 +17,13 @@ use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Inva
 use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term, Timestamp, canary, queue};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::serving::serving_or_restoring;
 use super::{AppendError, Need, Serving, decompress, decompress_large, invalid_batch, serving};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::{BatchRules, Replica};
-use crate::{Account, Core, Limit, Pool, Reservation, limits};
+use crate::{Account, Core, Limit, limits};
 
 /// The largest batch that an async worker decompresses itself, and its largest decompressed size.
 /// Handing such a batch to another thread would cost more than validating it.
@@ -34,15 +36,16 @@ const GZIP_SLOWNESS: usize = 4;
 /// The most bytes of records that an async worker gives another codec. Compression is far slower.
 const INLINE_RECOMPRESSED_BYTES_MAX: usize = 4 << 10;
 
+/// How often a batch that another codec has enlarged asks for the missing memory.
+const MEMORY_CHECK_EVERY: Duration = Duration::from_millis(20);
+
 /// A batch that has a memory reservation on the partition's leader, but is not validated yet.
 pub(crate) struct Reserved {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) replica: Arc<Replica>,
     /// The term in which this broker led when the batch arrived.
     pub(crate) term: Term,
-    /// The memory reserved for the batch, from the partition's in-flight budget and from the
-    /// broker's.
-    pub(crate) memory: (Reservation, Reservation),
+    pub(crate) memory: BatchMemory,
     pub(crate) deadline: Instant,
     /// The producer in the batch's header, which is not verified yet.
     pub(crate) producer: Option<ProducerIdentity>,
@@ -104,14 +107,15 @@ impl Reserved {
             Writer::Mirror(_) => {
                 // A mirror must store each batch as its source did, so the topic's limits don't apply.
                 topic_rules.batch_bytes_max = limits::BATCH_BYTES_MAX;
-                topic_rules.log_bytes_max = None;
                 topic_rules.codec = None;
                 (None, false, false)
             }
             Writer::Producer { .. } if topic_rules.is_versioned => return Err(versioned(&replica)),
             Writer::Producer { is_broker, is_transactional } => (None, is_broker, is_transactional),
         };
-        check_size(core, &replica, topic_rules.log_bytes_max)?;
+        if !matches!(writer, Writer::Mirror(_)) {
+            check_size(core, &replica)?;
+        }
         if is_transactional && !topic_rules.is_durable {
             let message = format!(
                 "topic {} has durability=replicated, but transactions need fsync",
@@ -135,19 +139,7 @@ impl Reserved {
         let codec = info.map_or(Codec::None, |info| info.codec);
         let producer =
             info.map(|info| ProducerIdentity::new(info.producer_id, info.producer_epoch));
-        // Reserve for another codec now. A batch that failed later would let the next one overtake it.
-        let bytes = rules.stored_bytes_max(codec, batch.len());
-        let reserve = |pool: &Pool, limit| {
-            pool.reserve(account, bytes).ok_or_else(|| {
-                core.counters.produce_throttled.add(1);
-                core.limits.refuse(limit)
-            })
-        };
-        // The partition's share comes first, so that one stalled partition cannot take the whole budget.
-        let memory = (
-            reserve(&replica.share, Limit::PartitionBytes)?,
-            reserve(&core.in_flight, Limit::InFlightBytes)?,
-        );
+        let memory = BatchMemory::reserve(core, account, &replica, batch.len())?;
         Ok(Self {
             cluster,
             replica,
@@ -171,7 +163,7 @@ impl Reserved {
     }
 
     /// Validates the batch on the calling thread. Returns `None` if decompressing it would take too
-    /// long for an async worker.
+    /// long for an async worker, or if it must wait for memory.
     pub(crate) fn validate_now(&self) -> Option<Result<Batch, AppendError>> {
         self.validate_inline(self.rules)
     }
@@ -194,6 +186,7 @@ impl Reserved {
         match batch::validate_each(self.batch.clone(), &rules, limits::RECORD_ERRORS_MAX) {
             // The batch exceeds only the lower limit of this thread, so a compute thread must decide.
             Err(Invalid { error: BatchError::TooLarge { .. }, .. }) if is_compressed => None,
+            Ok(batch) if !self.memory.fit(batch.as_bytes().len()) => None,
             validated => Some(validated.map_err(AppendError::from)),
         }
     }
@@ -218,7 +211,7 @@ impl Reserved {
         if let Some(validated) = self.validate_inline(rules) {
             return validated;
         }
-        timeout_at(self.deadline, self.validate_compressed(core, rules)).await.unwrap_or_else(
+        timeout_at(self.deadline, self.validate_within_memory(core, rules)).await.unwrap_or_else(
             |_| {
                 let message =
                     "the batch timed out while it waited to be decompressed and validated";
@@ -227,6 +220,26 @@ impl Reserved {
                     .into())
             },
         )
+    }
+
+    /// A batch that has grown waits for its memory. If it failed instead, the next one would overtake it.
+    async fn validate_within_memory(
+        &self,
+        core: &Core,
+        rules: Rules,
+    ) -> Result<Batch, AppendError> {
+        loop {
+            let batch = self.validate_compressed(core, rules).await?;
+            let bytes = batch.as_bytes().len();
+            if self.memory.fit(bytes) {
+                return Ok(batch);
+            }
+            drop(batch);
+            core.limits.report(Limit::InFlightBytes, None);
+            while !self.memory.fit(bytes) {
+                sleep(MEMORY_CHECK_EVERY).await;
+            }
+        }
     }
 
     /// Validates a batch that is compressed, or that the topic compresses.
@@ -275,15 +288,15 @@ fn check_mode(replica: &Replica, revision: u64) -> Result<(), Error> {
 }
 
 /// Producers treat a partition at its limit like a full disk, so a retry keeps their sequence.
-fn check_size(core: &Core, replica: &Replica, bytes_max: Option<u64>) -> Result<(), Error> {
-    // A trim leaves the last segment until a write replaces it, so that segment must not count.
-    let is_reached = |max: &u64| replica.partition().is_some_and(|it| it.retained_bytes() >= *max);
-    let Some(bytes_max) = bytes_max.filter(is_reached) else {
-        return Ok(());
+fn check_size(core: &Core, replica: &Replica) -> Result<(), Error> {
+    let Some(bytes_max) = replica.reached_size_limit() else { return Ok(()) };
+    let relief = match replica.batch_rules().needs_keys {
+        true => "compaction",
+        false => "retention or a trim",
     };
     let message = format!(
-        "{}/{} {SIZE_LIMIT_REACHED} = {bytes_max}: writes are rejected until retention or \
-         a trim frees space, or the limit is raised",
+        "{}/{} {SIZE_LIMIT_REACHED} = {bytes_max}: writes are rejected until {relief} frees \
+         space, or the limit is raised",
         replica.topic, replica.group.partition
     );
     core.limits.report(Limit::PartitionSize, Some(&message));

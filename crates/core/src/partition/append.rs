@@ -60,7 +60,7 @@ impl QueuedBatch {
             cluster,
             replica,
             term,
-            mut memory,
+            memory,
             deadline,
             base_offset,
             first_sequence,
@@ -75,9 +75,7 @@ impl QueuedBatch {
         let records = batch.view().records_held();
         let ack_at = apply_rate_limit(core, &replica, info.bytes as usize);
         let ack_at = ack_at.inspect_err(|_| core.counters.produce_throttled.add(1))?;
-        // A batch that gets another codec has reserved memory for the worst case.
-        memory.0.shrink_to(info.bytes as usize);
-        memory.1.shrink_to(info.bytes as usize);
+        let memory = memory.finish(info.bytes as usize);
         let pending = match (writer, base_offset) {
             (Writer::Mirror(revision), _) => partition.enqueue_mirrored(revision, batch, memory),
             _ if rules.is_transactional => {

@@ -9,7 +9,7 @@
 //! | `decode`, `headers` | turn batches into records, without delaying heartbeats |
 //! | `placement` | maps a key to its partition |
 //! | `encode` | builds the batches that the broker writes for its clients |
-//! | `admission`, `append` | reserve memory for a batch, validate it, and propose it on the leader |
+//! | `admission`, `batch_memory`, `append` | reserve memory for a batch, validate it, and propose it on the leader |
 //! | `mirrored` | appends a mirror's batches that way, at their own offsets |
 //! | `write` | takes a batch to the leader from any broker |
 //! | `errors` | converts the errors of Raft into those of the protocol |
@@ -27,6 +27,7 @@
 
 mod admission;
 mod append;
+mod batch_memory;
 mod decode;
 mod decompression;
 mod encode;

@@ -6,6 +6,7 @@
 //! Otherwise a client that stops reading responses would keep its batches waiting, and they would
 //! tie up validation capacity and memory that other producers need.
 
+use futures_util::future::join;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -71,16 +72,22 @@ impl Validations {
         let session = session.clone();
         let record_errors = Arc::clone(&self.record_errors);
         self.tasks.push(tokio::spawn(async move {
-            let validated = admission.prepare(&session).await;
-            let validated = validated.map_err(|failed| failed.within(&record_errors));
+            admission.reserved.memory.set_first(false);
+            let validate = async {
+                admission.prepare(&session).await.map_err(|failed| failed.within(&record_errors))
+            };
             // Wait for the previous batch's task even if this batch is invalid. The next batch
             // waits only for this task, so finishing early would let it overtake the previous
             // batch.
-            if let Some(previous_done) = previous_done {
-                // The previous task signals that it is done by dropping its sender, so an error is
-                // expected.
-                let _ = previous_done.await;
-            }
+            let wait_for_turn = async {
+                if let Some(previous_done) = previous_done {
+                    // The previous task signals that it is done by dropping its sender, so an error is
+                    // expected.
+                    let _ = previous_done.await;
+                }
+                admission.reserved.memory.set_first(true);
+            };
+            let ((), validated) = join(wait_for_turn, validate).await;
             let queued = validated.and_then(|batch| Ok(admission.enqueue(&session, batch)?));
             drop(done);
             // Ignore a failed send: the produce stream that waited for this result has ended.

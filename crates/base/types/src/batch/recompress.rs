@@ -16,13 +16,8 @@ impl Rules {
         self.codec.filter(|codec| *codec != sent)
     }
 
-    /// The most bytes that a batch of `bytes` with the codec `sent` has after validation.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stored_bytes_max(&self, sent: Codec, bytes: usize) -> usize {
-        if self.other_codec(sent).is_none() {
-            return bytes;
-        }
+    /// The most bytes that a batch of `bytes` with the codec `sent` may have with another codec.
+    fn stored_bytes_max(&self, sent: Codec, bytes: usize) -> usize {
         // No codec adds more than a quarter and its own header to incompressible records.
         let records = bytes.saturating_mul(sent.ratio_max() as usize);
         records.saturating_add(records / 4 + 64).min(self.recompressed_bytes_max()).max(bytes)
