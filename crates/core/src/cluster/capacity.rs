@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tidelog_raft::StorageFault;
 
 use tidelog_metadata::plan::{Facts, Mark};
 use tidelog_metadata::{Broker, Machine, REPLICATION_FACTOR_DEFAULT_MAX};
@@ -19,6 +20,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Survey {
     pub(crate) facts: Facts,
     pub(crate) waiting: BTreeSet<(RaftGroupId, BrokerId)>,
+    /// The voters that are out of service.
+    pub(crate) out_of_service: BTreeSet<(RaftGroupId, BrokerId)>,
+    pub(crate) failures: BTreeMap<BrokerId, StorageFault>,
     /// The metadata from before the brokers were asked.
     pub(crate) machine: Arc<Machine>,
     /// The brokers that have responded.
@@ -35,15 +39,28 @@ impl Cluster {
 
     /// What this broker knows without asking the others. It includes no partition's size.
     pub(crate) fn local_facts(&self, machine: &Machine) -> Facts {
-        let (live, low) = (self.live_brokers(), self.node.low_on_space());
+        let (reachable, faults) = (self.live_brokers(), self.node.storage_faults());
         let takes = |broker: &&Broker| {
             !broker.addresses.is_empty()
-                && live.contains(&broker.id)
-                && !low.contains(&broker.node())
+                && reachable.contains(&broker.id)
+                && !faults.contains_key(&broker.node())
         };
         let takers =
             machine.eligible_brokers().filter(takes).map(|broker| broker.id).collect_tree();
-        Facts { live, takers, disks: self.disks(), now: self.node.now(), ..Facts::default() }
+        Facts {
+            live: self.running_brokers(),
+            failed: self.storage_failures().into_keys().collect_tree(),
+            takers,
+            disks: self.disks(),
+            now: self.node.now(),
+            ..Facts::default()
+        }
+    }
+
+    /// The live brokers whose storage has a fault other than a lack of space.
+    fn storage_failures(&self) -> BTreeMap<BrokerId, StorageFault> {
+        let faults = self.node.storage_faults().into_iter().filter(|(_, fault)| fault.is_failure());
+        faults.map(|(node, fault)| (node.broker, fault)).collect_tree()
     }
 
     /// Asks all live brokers for the sizes of their replicas. A partition's size is its largest replica's.
@@ -55,6 +72,8 @@ impl Cluster {
         let mut survey = Survey {
             facts: self.local_facts(&machine),
             waiting: BTreeSet::new(),
+            out_of_service: BTreeSet::new(),
+            failures: self.storage_failures(),
             machine,
             respondents: responses.keys().copied().collect_tree(),
             reports: BTreeMap::new(),
@@ -78,6 +97,7 @@ impl Cluster {
             topic: replica.topic.to_string(),
             partition: replica.group.partition.0,
             log_bytes: replica.log_bytes(),
+            copy_bytes: replica.partition().map_or(0, tidelog_raft::Partition::copy_bytes),
             out_of_service: replica.is_out_of_service(),
             waits_for_space: waiting.contains(&replica.group),
         });
@@ -93,15 +113,17 @@ impl Cluster {
     /// as far as the others suffice for the replication `factor`.
     pub fn unsuitable_brokers(&self, factor: Option<u32>) -> Vec<BrokerId> {
         let (machine, dead) = (self.machine(), self.dead_brokers());
-        let (low, disks) = (self.node.low_on_space(), self.disks());
+        let (low, disks) = (self.node.storage_faults(), self.disks());
         let host = |broker: &'_ Broker| {
             let is_high = |disk: &DiskUsage| disk.used() > Mark::High.on(disk, &machine);
-            let fill =
-                match (low.contains(&broker.node()), disks.get(&broker.id).is_some_and(is_high)) {
-                    (true, _) => Fill::Full,
-                    (false, true) => Fill::High,
-                    (false, false) => Fill::Normal,
-                };
+            let fill = match (
+                low.contains_key(&broker.node()),
+                disks.get(&broker.id).is_some_and(is_high),
+            ) {
+                (true, _) => Fill::Full,
+                (false, true) => Fill::High,
+                (false, false) => Fill::Normal,
+            };
             Host { id: broker.id, rack: broker.rack.clone(), fill }
         };
         let live = machine.eligible_brokers().filter(|broker| !dead.contains(&broker.id));
@@ -122,6 +144,20 @@ impl Survey {
         })
     }
 
+    /// The sizes that a majority of the voters has reported.
+    pub(crate) fn known_sizes(&self) -> BTreeMap<RaftGroupId, u64> {
+        let is_known = |(group, reports): &(&RaftGroupId, &usize)| {
+            self.machine
+                .partition(**group)
+                .is_some_and(|partition| **reports * 2 > partition.voters.len())
+        };
+        self.reports
+            .iter()
+            .filter(is_known)
+            .map(|(group, _)| (*group, self.facts.bytes[group]))
+            .collect_tree()
+    }
+
     fn add(&mut self, id: BrokerId, replica: &HostedReplica) {
         let machine = &self.machine;
         let Some(topic) = machine.topic_by_name(&replica.topic) else { return };
@@ -130,9 +166,10 @@ impl Survey {
         *bytes = replica.log_bytes.max(*bytes);
         let Some(partition) = machine.partition(group) else { return };
         let is_voter = partition.voters.iter().any(|node| node.broker == id);
-        *self.reports.entry(group).or_default() += usize::from(is_voter);
+        *self.reports.entry(group).or_default() += usize::from(is_voter && !replica.out_of_service);
+        self.out_of_service.extend((is_voter && replica.out_of_service).then_some((group, id)));
         if machine.arriving(partition).any(|new| new == id) {
-            self.facts.copied.insert((group, id), replica.log_bytes);
+            self.facts.copied.insert((group, id), replica.log_bytes.max(replica.copy_bytes));
             self.waiting.extend(replica.waits_for_space.then_some((group, id)));
         }
     }

@@ -1,4 +1,4 @@
-//! Tracks how long each broker has been unreachable from the controller.
+//! Tracks how long each broker has been unreachable from the controller and from most others.
 //!
 //! The times are kept in memory and reset when the controller changes. A new controller counts from
 //! its own election, so it never gives up on a broker based on time that it did not observe.

@@ -59,7 +59,8 @@ impl Session {
         facts.takers.extend(facts.live.iter().filter(|id| !facts.disks.contains_key(id)));
         let refusal = self.core.env.blocking(move || {
             let shortfalls = plan_evacuation(&machine, &facts).shortfalls;
-            let lacks_room = |it: &&Shortfall| it.obstacle == Obstacle::Room;
+            let lacks_room =
+                |it: &&Shortfall| matches!(it.obstacle, Obstacle::Room | Obstacle::Storage);
             shortfalls.iter().find(lacks_room).map(|it| describe_shortfall(&machine, it))
         });
         refusal.await.map_err(task_failed)?.map_or(Ok(()), |refusal| {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use tidelog_types::RaftGroupId;
 
-use super::layout::Layout;
+use super::layout::{Hosts, Layout, Placement};
 use super::{Mark, Obstacle};
 use crate::{Machine, MoveReason, Partition, PartitionMove, PlannedMove};
 
@@ -34,14 +34,37 @@ impl Layout<'_> {
             {
                 continue;
             }
-            let revert = revert(self.machine, *group, placement.partition);
-            if let Some(revert) = revert.filter(|_| !reason.is_necessary()) {
-                let hosts = revert.to.replicas.iter().filter_map(|id| self.host(*id)).collect();
+            if let Some(hosts) = self.reverted(at).filter(|_| !reason.is_necessary()) {
                 self.assign(at, hosts, MoveReason::Revert);
             } else if let Some(to) = self.best_target(at, Some(from), Mark::Restore) {
                 self.relocate(at, from, to, reason);
             }
         }
+    }
+
+    /// Reverts the copies for racks and evenness, which take room and bandwidth from the rebuilds.
+    pub(super) fn displace(&mut self) {
+        for at in 0..self.placements.len() {
+            let placement = &self.placements[at];
+            let is_optional = matches!(
+                placement.running_reason(),
+                Some(MoveReason::Racks | MoveReason::Evenness)
+            );
+            if is_optional
+                && placement.has_quorum
+                && placement.replicas == placement.before
+                && let Some(hosts) = self.reverted(at)
+                && hosts.iter().all(|host| self.hosts[*host].is_active)
+            {
+                self.assign(at, hosts, MoveReason::Revert);
+            }
+        }
+    }
+
+    fn reverted(&self, at: usize) -> Option<Hosts> {
+        let Placement { group, partition, .. } = &self.placements[at];
+        let replicas = revert(self.machine, *group, partition)?.to.replicas;
+        Some(replicas.into_iter().filter_map(|id| self.host(id)).collect())
     }
 
     pub(super) fn evacuate(&mut self) {
@@ -74,6 +97,12 @@ impl Layout<'_> {
         for (from, host) in self.hosts.iter().enumerate() {
             let Some(reason) = host.departure else { continue };
             departures.extend(host.replicas.iter().map(|at| Departure { at: *at, from, reason }));
+        }
+        for (group, id) in &self.facts.broken {
+            let (Some(at), Some(from)) = (self.placement(*group), self.host(*id)) else { continue };
+            if self.hosts[from].departure.is_none() && self.hosts[from].replicas.contains(&at) {
+                departures.push(Departure { at, from, reason: MoveReason::Rebuild });
+            }
         }
         departures.retain(|&Departure { at, from, reason }| {
             let may_leave = self.may_leave(at);
@@ -130,8 +159,16 @@ impl Layout<'_> {
 
     /// Why no broker takes a new replica of a partition.
     pub(super) fn obstacle(&self, at: usize) -> Obstacle {
-        let could = |host: usize| self.hosts[host].is_active && self.lacks(at, host);
-        if (0..self.hosts.len()).any(could) { Obstacle::Room } else { Obstacle::Brokers }
+        let others = || {
+            (0..self.hosts.len()).filter(|host| self.lacks(at, *host)).map(|host| &self.hosts[host])
+        };
+        if others().any(|host| host.is_active) {
+            Obstacle::Room
+        } else if others().any(|host| self.facts.failed.contains(&host.id)) {
+            Obstacle::Storage
+        } else {
+            Obstacle::Brokers
+        }
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Host {
     pub(super) disk: Option<usize>,
     /// Why it must be emptied, if it must.
     pub(super) departure: Option<MoveReason>,
-    /// Whether it is live and stays.
+    /// Whether it is live, works and stays.
     pub(super) is_active: bool,
     pub(super) takes: bool,
     pub(super) replicas: BTreeSet<usize>,
@@ -76,6 +76,13 @@ pub(super) struct Placement<'a> {
     pub(super) is_settled: bool,
     pub(super) has_quorum: bool,
     reason: Option<MoveReason>,
+}
+
+impl Placement<'_> {
+    /// The reason of the move in progress, if any.
+    pub(super) fn running_reason(&self) -> Option<MoveReason> {
+        (!self.is_settled).then(|| self.record.map_or(MoveReason::Manual, |record| record.reason))
+    }
 }
 
 impl<'a> Layout<'a> {
@@ -118,7 +125,9 @@ impl<'a> Layout<'a> {
                     .map_or(index, |rack| *racks.entry(rack).or_insert(index)),
                 disk,
                 departure,
-                is_active: departure.is_none() && facts.live.contains(&id),
+                is_active: departure.is_none()
+                    && facts.live.contains(&id)
+                    && !facts.failed.contains(&id),
                 takes: departure.is_none() && facts.takers.contains(&id),
                 replicas: BTreeSet::new(),
                 bytes: 0,
@@ -147,7 +156,10 @@ impl<'a> Layout<'a> {
                 before: before.clone(),
                 replicas: before.clone(),
                 is_settled: machine.is_settled(partition),
-                has_quorum: partition.has_majority(|node| facts.live.contains(&node.broker)),
+                has_quorum: partition.has_majority(|node| {
+                    facts.live.contains(&node.broker)
+                        && !facts.broken.contains(&(group, node.broker))
+                }),
                 reason: None,
             });
             before.into_iter().for_each(|host| self.index(self.placements.len() - 1, host));
@@ -218,6 +230,20 @@ impl<'a> Layout<'a> {
         self.moved > 0
     }
 
+    /// Whether a rebuild is planned, is running or waits for room.
+    pub(super) fn is_rebuilding(&self) -> bool {
+        let is_rebuilt = |placement: &Placement<'_>| {
+            let reason = match placement.replicas == placement.before {
+                true => placement.running_reason(),
+                false => placement.reason,
+            };
+            placement.has_quorum && reason == Some(MoveReason::Rebuild)
+        };
+        let mut unmet = self.shortfalls.keys().map(|(reason, _, obstacle)| (*reason, *obstacle));
+        self.placements.iter().any(is_rebuilt)
+            || unmet.any(|it| it == (MoveReason::Rebuild, Obstacle::Room))
+    }
+
     /// The replicas of a partition in the rack of `host`, apart from the one on `without`.
     pub(super) fn in_rack_of(&self, at: usize, host: usize, without: Option<usize>) -> usize {
         let others = self.placements[at].replicas.iter().filter(|other| Some(**other) != without);
@@ -264,9 +290,23 @@ impl<'a> Layout<'a> {
             .filter(move |to| self.lacks(at, *to) && self.fits(at, from, *to, mark))
     }
 
-    fn rank(&self, at: usize, from: Option<usize>, to: usize) -> (usize, usize, usize, u64, usize) {
-        let Host { replicas, bytes, .. } = &self.hosts[to];
-        (self.in_rack_of(at, to, from), self.of_topic_on(at, to), replicas.len(), *bytes, to)
+    fn rank(
+        &self,
+        at: usize,
+        from: Option<usize>,
+        to: usize,
+    ) -> (u32, usize, usize, usize, u64, usize) {
+        let Host { id, replicas, bytes, .. } = &self.hosts[to];
+        let abandoned =
+            self.facts.abandoned.get(&(self.placements[at].group, *id)).copied().unwrap_or(0);
+        (
+            abandoned,
+            self.in_rack_of(at, to, from),
+            self.of_topic_on(at, to),
+            replicas.len(),
+            *bytes,
+            to,
+        )
     }
 
     /// The replicas in the earliest rack of `leader.racks` that has one, or else all. The first is the

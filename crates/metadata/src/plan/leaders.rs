@@ -80,9 +80,9 @@ impl Layout<'_> {
         let mut steps = BTreeMap::new();
         let mut queue = VecDeque::from([from]);
         while let Some(here) = queue.pop_front() {
-            for at in
-                leaders.led[here].range(range.clone()).copied().filter(|at| self.may_even(*at))
-            {
+            // A new preferred leader would overwrite the record that keeps an undone move from repeating.
+            let may_change = |at: &usize| self.may_even(*at) && !self.was_undone(*at);
+            for at in leaders.led[here].range(range.clone()).copied().filter(may_change) {
                 let topic = Some(self.placements[at].topic);
                 for next in self.leader_candidates(at).skip(1) {
                     let is_new = next != from && !steps.contains_key(&next);

@@ -15,6 +15,8 @@
 //! # Invariants
 //!
 //! - A move has room even if no other move frees any (`room`). So any subset of a plan is safe to start.
+//! - A necessary move never waits for an optional one, and no copy for racks or evenness runs beside a
+//!   rebuild.
 //! - Only a necessary move spreads a partition over fewer racks.
 //! - Each step of evening out improves one measure and worsens no earlier one, and it fills no disk
 //!   far enough to be relieved. So the moves end while the facts are constant.
@@ -48,12 +50,16 @@ use crate::{Machine, MoveReason, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX};
 /// What the planner needs to know besides the metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// The reachable brokers.
+    /// The running brokers.
     pub live: BTreeSet<BrokerId>,
+    /// The live brokers whose storage has a fault other than a lack of space.
+    pub failed: BTreeSet<BrokerId>,
     /// The live brokers that can take a replica if their disk has room.
     pub takers: BTreeSet<BrokerId>,
     /// The brokers whose replicas must be rebuilt.
     pub lost: BTreeSet<BrokerId>,
+    /// The single replicas that must be rebuilt, because they stay out of service.
+    pub broken: BTreeSet<(RaftGroupId, BrokerId)>,
     /// The brokers that will never return. Even partitions without a quorum leave them.
     pub written_off: BTreeSet<BrokerId>,
     /// The brokers' disks. A missing one limits nothing.
@@ -67,6 +73,8 @@ pub struct Facts {
     pub copied: BTreeMap<(RaftGroupId, BrokerId), u64>,
     /// The new replicas that cannot be completed.
     pub blocked: BTreeSet<(RaftGroupId, BrokerId)>,
+    /// How often each such copy has been given up. Any other broker is a better receiver.
+    pub abandoned: BTreeMap<(RaftGroupId, BrokerId), u32>,
     /// [`Proposal::relieving`] of the last plan. These brokers are relieved even below the high mark.
     pub relieving: BTreeSet<BrokerId>,
     /// The time.
@@ -130,6 +138,8 @@ pub enum Obstacle {
     Room,
     /// Every live broker that could take it has a replica already.
     Brokers,
+    /// The storage of every broker that could take it has failed.
+    Storage,
     /// The partition has no quorum.
     Quorum,
 }
@@ -140,15 +150,19 @@ pub fn next_moves(machine: &Machine, facts: &Facts, goals: Goals) -> Proposal {
     let mut layout = Layout::new(machine, facts);
     layout.unblock();
     layout.evacuate();
+    let is_rebuilding = layout.is_rebuilding();
+    if is_rebuilding {
+        layout.displace();
+    }
     if goals.relief {
         layout.relieve();
     }
-    if goals.racks {
+    if goals.racks && !is_rebuilding {
         layout.spread_essential_racks();
     }
     layout.widen(TopicId::CONSUMER_GROUPS, REPLICATION_FACTOR_DEFAULT_MAX as usize);
     // Evening out goes in waves, so that each starts from a settled layout.
-    if goals.evenness && layout.is_quiet() {
+    if goals.evenness && !is_rebuilding && layout.is_quiet() {
         layout.plan_wave();
     }
     layout.finish_paced()

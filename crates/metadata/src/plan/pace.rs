@@ -17,6 +17,13 @@ const LARGE_BYTES: u64 = 1 << 20;
 /// The most preferred leaders that change at once.
 const LEADERS_MAX: usize = 500;
 
+/// The copies that count against the limits: all, and the large ones by receiver.
+#[derive(Clone, Debug)]
+struct Turns {
+    moving: usize,
+    received: Vec<usize>,
+}
+
 impl Layout<'_> {
     /// Whether the balancer has no move in progress or planned.
     pub(super) fn is_quiet(&self) -> bool {
@@ -43,19 +50,21 @@ impl Layout<'_> {
 
     /// Like [`Self::finish`], with only the moves that may start now.
     pub(super) fn finish_paced(self) -> Proposal {
-        let (mut moving, mut received) = (0, vec![0; self.hosts.len()]);
-        for placement in self.placements.iter().filter(|it| self.is_copying(it)) {
-            moving += 1;
-            let hosts = self.machine.arriving(placement.partition).filter_map(|id| self.host(id));
-            hosts.for_each(|host| received[host] += usize::from(placement.bytes >= LARGE_BYTES));
-        }
+        let is_optional = |reason| {
+            matches!(reason, MoveReason::Relief | MoveReason::Racks | MoveReason::Evenness)
+        };
+        let mut all = self.turns(|_| true);
+        // A necessary move does not wait for optional ones.
+        let mut urgent = self.turns(|reason| !is_optional(reason));
         let (mut moves, mut relieving) = (Vec::new(), BTreeSet::new());
         for at in self.moved() {
             let (placement, planned) = (&self.placements[at], self.planned_move(at));
             let new =
                 || placement.replicas.iter().copied().filter(|host| !self.has_data(at, *host));
             let is_large = placement.bytes >= LARGE_BYTES;
-            let is_busy = moving >= MOVING_MAX
+            let Turns { moving, received } =
+                if planned.reason.is_necessary() { &urgent } else { &all };
+            let is_busy = *moving >= MOVING_MAX
                 || is_large && new().any(|host| received[host] >= RECEIVED_MAX);
             // A partition that is moving already keeps its turn.
             let needs_turn = new().next().is_some() && !self.is_copying(placement);
@@ -71,20 +80,43 @@ impl Layout<'_> {
                 }
                 continue;
             }
-            moving += usize::from(needs_turn);
-            new().for_each(|host| received[host] += usize::from(is_large));
+            for turns in
+                [&mut all].into_iter().chain((!is_optional(planned.reason)).then_some(&mut urgent))
+            {
+                turns.moving += usize::from(needs_turn);
+                new().for_each(|host| turns.received[host] += usize::from(is_large));
+            }
             moves.push(planned);
         }
         Proposal { moves, relieving, ..self.finish() }
     }
 
-    /// Whether a partition has a move that counts against the limits. One that is stuck without a majority
-    /// does not, and neither does one to a broker that must be emptied.
+    /// The turns that the running moves with certain reasons hold.
+    fn turns(&self, counts: impl Fn(MoveReason) -> bool) -> Turns {
+        let mut turns = Turns { moving: 0, received: vec![0; self.hosts.len()] };
+        for placement in &self.placements {
+            if self.is_copying(placement) && placement.running_reason().is_some_and(&counts) {
+                turns.moving += 1;
+                let hosts =
+                    self.machine.arriving(placement.partition).filter_map(|id| self.host(id));
+                hosts.for_each(|host| {
+                    turns.received[host] += usize::from(placement.bytes >= LARGE_BYTES)
+                });
+            }
+        }
+        turns
+    }
+
+    /// Whether a partition has a move that counts against the limits. One that is blocked or lacks a
+    /// majority does not, and neither does one to a broker that must be emptied.
     fn is_copying(&self, placement: &Placement<'_>) -> bool {
         let hosts = || placement.before.iter().map(|host| &self.hosts[*host]);
         !placement.is_settled
             && placement.has_quorum
             && hosts().filter(|host| host.is_active).count() * 2 > placement.before.len()
-            && hosts().all(|host| host.departure.is_none())
+            && hosts().all(|host| {
+                host.departure.is_none()
+                    && !self.facts.blocked.contains(&(placement.group, host.id))
+            })
     }
 }

@@ -1,5 +1,6 @@
 //! Spreads each partition over the racks, and each topic over the brokers.
 
+use crate::balancer::MoveRecord;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
@@ -145,22 +146,33 @@ impl Layout<'_> {
 
     /// Whether a replica may move to even out the load, if it fits.
     pub(super) fn may_shift(&self, at: usize, from: usize, to: usize) -> bool {
-        let placement = &self.placements[at];
-        let recent =
-            placement.record.filter(|it| !self.is_requested && it.is_recent(self.facts.now));
-        let was_on =
-            |host: usize| recent.map(|record| record.before.contains(&self.hosts[host].id));
-        // If a partition had to move back, the same move would fail or fill the same disk again.
-        let was_undone = recent.is_some_and(|record| {
-            matches!(record.reason, MoveReason::Revert | MoveReason::Relief)
-                && placement.partition.replicas.iter().all(|id| record.before.contains(id))
-        });
-        !was_undone
+        let was_on = |host: usize| {
+            self.recent_move(at).map(|record| record.before.contains(&self.hosts[host].id))
+        };
+        !self.was_undone(at)
             && self.keeps_racks(at, from, to)
             && self.lacks(at, to)
             && self.may_even(at)
             && was_on(from) != Some(false)
             && was_on(to) != Some(true)
+    }
+
+    /// Whether a partition has had to move back. The same move would fail or fill the same disk again.
+    pub(super) fn was_undone(&self, at: usize) -> bool {
+        self.recent_move(at).is_some_and(|record| {
+            matches!(record.reason, MoveReason::Revert | MoveReason::Relief)
+                && self.placements[at]
+                    .partition
+                    .replicas
+                    .iter()
+                    .all(|id| record.before.contains(id))
+        })
+    }
+
+    fn recent_move(&self, at: usize) -> Option<&MoveRecord> {
+        self.placements[at]
+            .record
+            .filter(|record| !self.is_requested && record.is_recent(self.facts.now))
     }
 
     /// Whether a move leaves its topic at least as even.

@@ -1,5 +1,6 @@
 //! Tests of the balancer's planner and of what it keeps in the metadata.
 
+mod healing;
 mod properties;
 mod world;
 

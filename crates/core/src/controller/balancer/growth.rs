@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use tidelog_metadata::Machine;
 use tidelog_metadata::plan::Facts;
-use tidelog_types::{BrokerId, RaftGroupId, TopicId, Tree, plural};
+use tidelog_types::{BrokerId, RaftGroupId, Timestamp, TopicId, Tree, plural};
 use tokio::time::Instant;
 
 /// A disk gets a warning if it will be full within this time.
@@ -22,7 +22,9 @@ const TOPICS_MAX: usize = 3;
 
 /// Up to two earlier samples of the partitions' sizes, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Growth(Vec<(Instant, BTreeMap<RaftGroupId, u64>)>);
+pub(super) struct Growth(Vec<(Instant, Timestamp, Sizes)>);
+
+type Sizes = BTreeMap<RaftGroupId, u64>;
 
 /// What a topic adds to a disk: bytes per second, and bytes until the horizon.
 type Increase = (f64, f64);
@@ -33,17 +35,26 @@ impl Growth {
         &mut self,
         machine: &Machine,
         facts: &Facts,
+        sizes: &Sizes,
         age_min: Duration,
     ) -> Vec<String> {
-        if self.0.last().is_none_or(|(at, _)| at.elapsed() >= WINDOW) {
+        if self.0.last().is_none_or(|(at, ..)| at.elapsed() >= WINDOW) {
             self.0.drain(..self.0.len().saturating_sub(1));
-            self.0.push((Instant::now(), facts.bytes.clone()));
+            self.0.push((Instant::now(), facts.now, Sizes::new()));
         }
-        let (since, before) = &self.0[0];
+        // A partition that a sample has missed grows from its first known size, unless it is newer.
+        for (_, time, sample) in &mut self.0 {
+            for (group, bytes) in sizes {
+                let is_newer =
+                    || machine.topic(group.topic).is_some_and(|topic| topic.created > *time);
+                sample.entry(*group).or_insert_with(|| if is_newer() { 0 } else { *bytes });
+            }
+        }
+        let (since, _, before) = &self.0[0];
         if since.elapsed() < age_min {
             return Vec::new();
         }
-        let increases = increases(machine, facts, before, since.elapsed());
+        let increases = increases(machine, facts, (before, sizes), since.elapsed());
         let warn = |(id, topics): (BrokerId, BTreeMap<TopicId, Increase>)| {
             let disk = facts.disks[&id];
             let name = |id| machine.topic(id).map(|topic| topic.name.to_string());
@@ -58,7 +69,7 @@ impl Growth {
 fn increases(
     machine: &Machine,
     facts: &Facts,
-    before: &BTreeMap<RaftGroupId, u64>,
+    (before, sizes): (&Sizes, &Sizes),
     elapsed: Duration,
 ) -> BTreeMap<BrokerId, BTreeMap<TopicId, Increase>> {
     let first = |(id, disk): (&BrokerId, _)| {
@@ -71,8 +82,9 @@ fn increases(
         let retained = machine.topic_config(topic.id).and_then(|config| config.retention_bytes);
         let bytes_max = retained.into_iter().chain(machine.partition_bytes_max(topic.id)).min();
         for (group, partition) in machine.live_partitions_of(topic.id) {
-            let Some(&now) = facts.bytes.get(&group) else { continue };
-            let then = before.get(&group).copied().unwrap_or_default();
+            let (Some(&then), Some(&now)) = (before.get(&group), sizes.get(&group)) else {
+                continue;
+            };
             let rate = (now as f64 - then as f64) / elapsed.as_secs_f64();
             let room = bytes_max.unwrap_or(u64::MAX).saturating_sub(now);
             let bytes = (rate * HORIZON.as_secs_f64()).clamp(-(now as f64), room as f64);

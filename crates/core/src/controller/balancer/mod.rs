@@ -9,6 +9,7 @@
 //! continues a relief only above the high mark.
 
 mod growth;
+mod lasting;
 mod policy;
 mod progress;
 mod report;
@@ -24,11 +25,12 @@ use tidelog_metadata::{
 };
 use tidelog_proto::v1::Error;
 use tidelog_raft::Role;
-use tidelog_types::{BrokerId, CollectTree, TopicId, Tree};
+use tidelog_types::{BrokerId, CollectTree, RaftGroupId, TopicId, Tree};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use self::growth::Growth;
+use self::lasting::Lasting;
 pub(crate) use self::policy::Policy;
 use self::progress::Progress;
 pub(crate) use self::report::{describe_shortfall, mode_warning};
@@ -89,6 +91,8 @@ struct Situation {
     /// The brokers whose disks are above the high mark.
     crowded: BTreeSet<BrokerId>,
     lacks_coordinators: bool,
+    /// Whether a voter lags, which it also does while it is out of service.
+    has_laggards: bool,
     goals: Goals,
 }
 
@@ -109,6 +113,9 @@ struct Balancer {
     stretch: u32,
     /// The brokers whose relief has begun, and needs more moves.
     relieving: BTreeSet<BrokerId>,
+    /// The running brokers whose storage has failed, and the voters that are out of service.
+    failed: Lasting<BrokerId>,
+    broken: Lasting<(RaftGroupId, BrokerId)>,
     progress: Progress,
     growth: Growth,
 }
@@ -125,6 +132,8 @@ impl Balancer {
             valid_for: Duration::MAX,
             stretch: 1,
             relieving: BTreeSet::new(),
+            failed: Lasting::new(),
+            broken: Lasting::new(),
             progress: Progress::default(),
             growth: Growth::default(),
         }
@@ -155,12 +164,12 @@ impl Balancer {
 
     fn observe(&mut self, core: &Core, cluster: &Cluster, policy: &Policy) -> Situation {
         let machine = cluster.machine();
-        let Facts { live, takers, disks, .. } = cluster.local_facts(&machine);
-        let mut lost = BTreeSet::new();
+        let Facts { live, failed, takers, disks, .. } = cluster.local_facts(&machine);
+        let mut lost = self.failed.update(&failed, policy.rebuild_after);
         cluster.down_brokers.send_modify(|down| {
             let down = down.get_or_insert_default();
             down.update(&machine, &live);
-            lost = policy.lost(&machine, down);
+            lost.extend(policy.lost(&machine, down));
         });
         let since = self.stable_since;
         let has_restarted =
@@ -170,7 +179,8 @@ impl Balancer {
         }
         let draining = machine.brokers().filter(|broker| broker.is_draining);
         let draining = BTreeSet::from_items(draining.map(|broker| broker.id));
-        let is_awaited = |id| !live.contains(id) && !lost.contains(id) && !draining.contains(id);
+        let works = |id| live.contains(id) && !failed.contains(id);
+        let is_awaited = |id| !works(id) && !lost.contains(id) && !draining.contains(id);
         let is_complete = !machine.brokers().any(|broker| is_awaited(&broker.id));
         let goals = policy.goals(self.stable_since.elapsed(), is_complete);
         let crowded = disks.iter().filter(|(_, disk)| disk.used() > Mark::High.on(disk, &machine));
@@ -180,6 +190,7 @@ impl Balancer {
             crowded: crowded.filter(|_| goals.relief).map(|(id, _)| *id).collect_tree(),
             lacks_coordinators: takers.len() >= factor
                 && coordinators.any(|(_, partition)| partition.replicas.len() < factor),
+            has_laggards: cluster.node.has_lagging_voters(),
             written_off: written_off::declared_lost(cluster),
             live,
             takers,
@@ -221,15 +232,18 @@ impl Balancer {
             return Ok(());
         }
         let Situation { lost, written_off, goals, .. } = self.situation.clone();
+        let sizes = survey.known_sizes();
         let facts = &mut survey.facts;
-        facts.lost = lost.difference(&facts.live).copied().collect_tree();
+        facts.lost = &lost - &(&facts.live - &facts.failed);
+        facts.broken = self.broken.update(&survey.out_of_service, policy.rebuild_after);
         facts.written_off = written_off;
         facts.relieving.clone_from(&self.relieving);
         facts.takers.retain(|id| survey.respondents.contains(id));
         self.stretch = (1 + facts.bytes.len() / PARTITIONS_PER_PAUSE) as u32;
-        self.progress.update(&machine, facts, &survey.waiting);
-        facts.blocked = self.progress.blocked(&machine);
-        let filling = self.growth.forecast(&machine, facts, policy.stable_for);
+        let filling = self.growth.forecast(&machine, facts, &sizes, policy.stable_for);
+        self.progress.update(&machine, &survey, policy.move_rate_max);
+        survey.facts.blocked = self.progress.blocked(&machine);
+        survey.facts.abandoned.clone_from(&self.progress.abandoned);
         let snapshot = Arc::clone(&machine);
         let planned = core.env.blocking(move || {
             let is_on = snapshot.balancer_mode() == BalancerMode::On;
@@ -239,7 +253,8 @@ impl Balancer {
         let (Proposal { mut moves, shortfalls, relieving, .. }, loss, survey) =
             planned.await.map_err(task_failed)?;
         self.relieving = relieving;
-        let is_watching = !self.situation.crowded.is_empty() && self.situation.live.len() > 1;
+        let Situation { crowded, live, has_laggards, .. } = &self.situation;
+        let is_watching = (*has_laggards || !crowded.is_empty()) && live.len() > 1;
         let is_unfinished =
             !moves.is_empty() || !survey.facts.live.is_subset(&survey.respondents) || is_watching;
         moves.retain(|planned| {

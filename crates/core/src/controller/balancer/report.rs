@@ -31,7 +31,8 @@ impl Report {
     ) -> Self {
         let (mut copies, mut stuck) = (Vec::new(), Vec::new());
         for ((group, id), transfer) in progress.transfers() {
-            let obstacle = transfer.hindrance.map_or("", |(hindrance, _)| describe(hindrance));
+            let obstacle =
+                transfer.hindrance.map(|(hindrance, _)| describe(hindrance)).unwrap_or_default();
             if transfer.hindrance.is_some_and(|(_, since)| since.elapsed() >= STUCK_AFTER) {
                 let name = machine.partition_name(group);
                 stuck.push(format!("the move of {name} to broker {id} is stuck: {obstacle}"));
@@ -44,7 +45,7 @@ impl Report {
                 log_bytes: transfer.bytes,
                 copied_bytes: transfer.copied,
                 bytes_per_second: transfer.bytes_per_second,
-                obstacle: obstacle.to_owned(),
+                obstacle,
             });
         }
         copies.truncate(ADMIN_PARTITIONS_MAX);
@@ -60,13 +61,18 @@ impl Report {
     }
 }
 
-const fn describe(hindrance: Hindrance) -> &'static str {
-    match hindrance {
+fn describe(hindrance: Hindrance) -> String {
+    let text = match hindrance {
+        Hindrance::Storage(fault) => return fault.to_string(),
+        Hindrance::Stalled => {
+            "the broker receives nothing; check its log and its link to the leader"
+        }
         Hindrance::Down => "the broker is down",
         Hindrance::NoSpace => "the broker lacks disk space",
         Hindrance::NoQuorum => "the partition has no quorum",
         Hindrance::NotGaining => "the copy is not catching up; check replicas.move_rate_max",
-    }
+    };
+    text.to_owned()
 }
 
 pub(super) const fn name_of(reason: MoveReason) -> &'static str {
@@ -95,6 +101,9 @@ pub(crate) fn describe_shortfall(machine: &Machine, shortfall: &Shortfall) -> St
         }
         Obstacle::Brokers => {
             "every other live broker already hosts the partition; add a broker".to_owned()
+        }
+        Obstacle::Storage => {
+            "the storage of the other brokers has failed; repair it or add a broker".to_owned()
         }
         Obstacle::Quorum => "the partition has no quorum".to_owned(),
     };
