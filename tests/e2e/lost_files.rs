@@ -173,12 +173,12 @@ async fn a_replica_that_an_older_votes_file_does_not_know_can_be_moved_away_and_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_files_of_a_damaged_majority_can_be_restored_or_copied() {
+async fn the_files_of_a_damaged_majority_can_be_restored_or_given_up() {
     let mut stage = Stage::with(3, |setup| setup.settings = SETTINGS.parse().unwrap()).await;
     stage.start_all().await;
     let name = fill(&stage, "majority", Layout::Plain).await.file_name().unwrap().to_owned();
     let dirs = [1, 2, 3].map(|id| stage.cluster.broker(id).data_dir().join(&name));
-    for is_copied in [false, true] {
+    for is_given_up in [false, true] {
         until("it is healthy", async || ask(&stage, "cluster health").code == 0).await;
         stage.cluster.stop_all(WAIT_MAX).await.unwrap();
         let lost = [&dirs[0], &dirs[1]].map(|dir| files(dir, ".log").remove(1));
@@ -191,20 +191,36 @@ async fn the_files_of_a_damaged_majority_can_be_restored_or_copied() {
         })
         .await;
 
-        stage.cluster.stop_all(WAIT_MAX).await.unwrap();
-        for ((dir, file), bytes) in dirs.iter().zip(&lost).zip(contents) {
-            if is_copied {
-                files(dir, "").iter().for_each(|file| remove(file));
-                for file in files(&dirs[2], "") {
-                    fs::copy(&file, dir.join(file.file_name().unwrap())).unwrap();
-                }
-            } else {
-                fs::write(file, bytes).unwrap();
-            }
+        if is_given_up {
+            let recover = "partition unsafe-recover majority/0 --from 3";
+            let plan = ask(&stage, &format!("{recover} --dry-run -o json")).item();
+            assert_eq!(plan["lost"], serde_json::json!([1, 2]));
+            ask(&stage, &format!("{recover} --lost 1,2 -y")).succeeded();
+        } else {
+            stage.cluster.stop_all(WAIT_MAX).await.unwrap();
+            lost.iter().zip(contents).for_each(|(file, bytes)| fs::write(file, bytes).unwrap());
+            stage.start_all().await;
         }
-        stage.start_all().await;
         assert_eq!(read(&stage, "majority"), expected(Layout::Plain));
     }
+    until("all three have the partition", async || ask(&stage, "cluster health").code == 0).await;
+    let lead = "partition transfer-leader majority/0 --to 1";
+    until("broker 1 leads", async || ask(&stage, lead).code == 0).await;
+    assert_eq!(read(&stage, "majority"), expected(Layout::Plain));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_two_replicas_is_repaired_from_the_other() {
+    let mut stage = Stage::with(3, |setup| setup.settings = SETTINGS.parse().unwrap()).await;
+    stage.start_all().await;
+    let dir = fill(&stage, "pair", Layout::Plain).await;
+    ask(&stage, "partition move pair/0:1,2 --wait 60s -y").succeeded();
+    stage.cluster.broker_mut(1).stop(WAIT_MAX).await.unwrap();
+    remove(&dir);
+    stage.start_all().await;
+    let lead = "partition transfer-leader pair/0 --to 1";
+    until("broker 1 leads", async || ask(&stage, lead).code == 0).await;
+    assert_eq!(read(&stage, "pair"), expected(Layout::Plain));
 }
 
 /// Creates and fills a topic, and returns its directory on broker 1.

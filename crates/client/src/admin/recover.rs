@@ -21,6 +21,8 @@ const SLACK: Duration = Duration::from_secs(5);
 pub struct UnsafeRecovery {
     /// The brokers that are declared permanently lost.
     pub lost: Vec<BrokerId>,
+    /// The brokers in `lost` that are running. Only their damaged replicas are given up.
+    pub damaged: Vec<BrokerId>,
     /// The affected Raft groups, starting with the metadata Raft group.
     pub groups: Vec<RecoveredGroup>,
     /// The partitions that have no surviving replica.
@@ -110,6 +112,7 @@ impl Admin {
         let gone = response.gone.iter().map(TopicPartition::try_from);
         Ok(UnsafeRecovery {
             lost: response.lost_broker_ids.into_iter().map(BrokerId).collect(),
+            damaged: response.damaged_broker_ids.into_iter().map(BrokerId).collect(),
             groups: groups.collect::<Result<_, _>>()?,
             gone: gone.collect::<Result<_, _>>()?,
         })

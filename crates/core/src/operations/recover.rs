@@ -5,6 +5,9 @@
 //! The broker does not trust the caller. Before it changes anything, it checks that no broker can
 //! reach the lost brokers, that every other replica has responded, and that none has a more recent
 //! log.
+//!
+//! A running broker can be named as lost too, if its replica is damaged. Only that replica is then given
+//! up, and the broker is not fenced.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +36,29 @@ const CONCURRENCY_MAX: usize = 16;
 /// The status of each other broker's replicas, by Raft group.
 type PeerReplicas = BTreeMap<NodeId, BTreeMap<RaftGroupId, LogStatus>>;
 
+/// The members that a recovery gives up.
+#[derive(Debug, Default)]
+struct Lost {
+    /// These nodes never return.
+    nodes: BTreeSet<NodeId>,
+    /// These are running, and lose only their damaged replicas.
+    damaged: BTreeSet<NodeId>,
+}
+
+impl Lost {
+    fn damaged_members(&self, group: RaftGroupId, others: &PeerReplicas) -> BTreeSet<NodeId> {
+        let is_damaged = |node: &NodeId| {
+            others.get(node).and_then(|held| held.get(&group)).is_some_and(|held| held.is_damaged)
+        };
+        self.damaged.iter().copied().filter(is_damaged).collect_tree()
+    }
+
+    /// The `damaged` nodes that have a damaged replica of one of `groups`.
+    fn affected(&self, groups: &[RaftGroupId], others: &PeerReplicas) -> BTreeSet<NodeId> {
+        groups.iter().flat_map(|group| self.damaged_members(*group, others)).collect_tree()
+    }
+}
+
 impl Session {
     pub(crate) async fn handle_unsafe_recover(
         &self,
@@ -50,10 +76,26 @@ impl Session {
             )));
         }
         let mut lost = lost(&cluster, &request)?;
-        lost.extend(replaced(&cluster.machine()));
-        let groups = groups(&cluster, &request, &lost)?;
-        check_reachable(&cluster, &groups, &mut lost)?;
-        let others = survey(&cluster, &lost, None, &groups).await?;
+        let has_dead = !lost.nodes.is_empty();
+        lost.nodes.extend(replaced(&cluster.machine()));
+        let hosted = Vec::from_iter(hosted_groups(&cluster));
+        let others = survey(&cluster, &lost.nodes, None, &hosted).await?;
+        let affected = lost.affected(&hosted, &others);
+        if let Some(node) = lost
+            .damaged
+            .difference(&affected)
+            .next()
+            .filter(|_| !request.lost_broker_ids.is_empty())
+        {
+            let id = node.broker;
+            return Err(invalid(format!("broker {id} is alive, so it is not lost: stop it first")));
+        }
+        if !has_dead && affected.is_empty() {
+            return Err(invalid("all brokers are reachable, so there is nothing to recover"));
+        }
+        let groups = groups(&cluster, &request, &lost, &others)?;
+        lost.damaged = lost.affected(&groups, &others);
+        check_reachable(&cluster, &groups, &mut lost.nodes)?;
         let recovered = match request.validate_only {
             true => recover_groups(&cluster, groups, &lost, &others, None).await,
             false => {
@@ -61,24 +103,26 @@ impl Session {
                 let rejected = |err: RecoverError| invalid(err.to_string());
                 let _turn = cluster.node.lock_recovery(within).map_err(rejected)?;
                 info!(
-                    lost = format_ids(&lost),
+                    lost = format_ids(&lost.nodes),
+                    damaged = format_ids(&lost.damaged),
                     partitions = groups.len(),
                     "unsafe recovery started"
                 );
                 let done = fence_and_recover(&cluster, groups, &lost, deadline).await;
                 // Release the recovery lock that the other brokers granted to this one. If this
                 // request fails, the lock expires at the deadline.
-                drop(survey(&cluster, &lost, Some(Duration::ZERO), &[]).await);
+                drop(survey(&cluster, &lost.nodes, Some(Duration::ZERO), &[]).await);
                 done?
             }
         };
         // A broker is not lost because an earlier disk of its own is.
         let machine = cluster.machine();
-        replaced(&machine).for_each(|node| _ = lost.remove(&node));
+        replaced(&machine).for_each(|node| _ = lost.nodes.remove(&node));
         Ok(UnsafeRecoverResponse {
-            lost_broker_ids: lost.iter().map(|node| node.broker.0).collect(),
+            lost_broker_ids: lost.nodes.union(&lost.damaged).map(|node| node.broker.0).collect(),
+            damaged_broker_ids: lost.damaged.iter().map(|node| node.broker.0).collect(),
             groups: recovered,
-            gone: gone(&machine, &lost),
+            gone: gone(&machine, &lost.nodes),
         })
     }
 }
@@ -109,12 +153,16 @@ fn check_reachable(
 async fn fence_and_recover(
     cluster: &Cluster,
     groups: Vec<RaftGroupId>,
-    lost: &BTreeSet<NodeId>,
+    lost: &Lost,
     deadline: Instant,
 ) -> Result<Vec<RecoveredGroup>, Error> {
     let within = deadline.saturating_duration_since(Instant::now());
-    let others = survey(cluster, lost, Some(within), &groups).await?;
-    cluster.node.fence_nodes(lost).await.map_err(|err| invalid(err.to_string()))?;
+    let mut others = survey(cluster, &lost.nodes, Some(within), &groups).await?;
+    let rejected = |err: RecoverError| invalid(err.to_string());
+    cluster.node.fence_nodes(&lost.nodes).await.map_err(rejected)?;
+    for node in &lost.damaged {
+        others.insert(*node, cluster.node.give_up_damaged(*node, &groups).await.map_err(rejected)?);
+    }
     Ok(recover_groups(cluster, groups, lost, &others, Some(deadline)).await)
 }
 
@@ -124,7 +172,7 @@ async fn fence_and_recover(
 async fn recover_groups(
     cluster: &Cluster,
     groups: Vec<RaftGroupId>,
-    lost: &BTreeSet<NodeId>,
+    lost: &Lost,
     others: &PeerReplicas,
     deadline: Option<Instant>,
 ) -> Vec<RecoveredGroup> {
@@ -146,27 +194,36 @@ async fn recover_groups(
     all
 }
 
-/// The nodes that the request declares lost. A dry run defaults to all unreachable brokers.
-fn lost(cluster: &Cluster, request: &UnsafeRecoverRequest) -> Result<BTreeSet<NodeId>, Error> {
+/// The nodes that the request declares lost. A dry run defaults to all other brokers.
+fn lost(cluster: &Cluster, request: &UnsafeRecoverRequest) -> Result<Lost, Error> {
     let (machine, live) = (cluster.machine(), cluster.node.live());
-    if request.lost_broker_ids.is_empty() {
-        let silent = machine.brokers().map(|broker| broker.node());
-        let silent: BTreeSet<_> = silent.filter(|node| !live.contains(node)).collect_tree();
-        return match (silent.is_empty(), request.validate_only) {
-            (true, _) => Err(invalid("all brokers are reachable, so there is nothing to recover")),
-            (false, true) => Ok(silent),
-            (false, false) => Err(invalid("the request must name the lost brokers")),
+    let mut named = Vec::from_iter(request.lost_broker_ids.iter().copied().map(BrokerId));
+    if named.is_empty() {
+        if !request.validate_only {
+            return Err(invalid("the request must name the lost brokers"));
+        }
+        named.extend(machine.brokers().map(|broker| broker.id));
+    }
+    let mut lost = Lost::default();
+    for id in named {
+        let node = machine.broker(id).ok_or_else(|| unknown_broker(&machine, id))?.node();
+        match live.contains(&node) {
+            true => lost.damaged.insert(node),
+            false => lost.nodes.insert(node),
         };
     }
-    let node = |id: &u32| {
-        let broker = machine.broker(BrokerId(*id)).map(|broker| broker.node());
-        let node = broker.ok_or_else(|| unknown_broker(&machine, BrokerId(*id)))?;
-        match live.contains(&node) {
-            true => Err(invalid(format!("broker {id} is alive, so it is not lost: stop it first"))),
-            false => Ok(node),
-        }
-    };
-    request.lost_broker_ids.iter().map(node).collect()
+    Ok(lost)
+}
+
+/// The Raft groups that have a replica on this broker.
+fn hosted_groups(cluster: &Cluster) -> BTreeSet<RaftGroupId> {
+    cluster
+        .hosted
+        .all()
+        .iter()
+        .map(|replica| replica.group)
+        .chain([RaftGroupId::METADATA])
+        .collect_tree()
 }
 
 /// The earlier incarnations of all brokers. One may still be a voter while its successor refills.
@@ -181,23 +238,23 @@ fn replaced(machine: &Machine) -> impl Iterator<Item = NodeId> {
 fn groups(
     cluster: &Cluster,
     request: &UnsafeRecoverRequest,
-    lost: &BTreeSet<NodeId>,
+    lost: &Lost,
+    others: &PeerReplicas,
 ) -> Result<Vec<RaftGroupId>, Error> {
     let node = &cluster.node;
     let machine = cluster.machine();
-    let needs_it = |group: &RaftGroupId| match node.members(*group).is_empty() {
-        false => !node.has_majority(*group, lost),
-        // The local replica is out of service, so take the voters from the metadata.
-        true => machine
-            .partition(*group)
-            .is_some_and(|partition| !partition.has_majority(|node| !lost.contains(node))),
+    let needs_it = |group: &RaftGroupId| {
+        let lost = &lost.nodes | &lost.damaged_members(*group, others);
+        match node.members(*group).is_empty() {
+            false => !node.has_majority(*group, &lost),
+            // The local replica is out of service, so take the voters from the metadata.
+            true => machine
+                .partition(*group)
+                .is_some_and(|partition| !partition.has_majority(|node| !lost.contains(node))),
+        }
     };
     if request.partitions.is_empty() {
-        let hosted = cluster.hosted.all();
-        let here = hosted.iter().map(|replica| replica.group);
-        let mut all: Vec<_> = here.chain([RaftGroupId::METADATA]).filter(needs_it).collect();
-        all.sort_unstable();
-        return Ok(all);
+        return Ok(hosted_groups(cluster).into_iter().filter(needs_it).collect());
     }
     if needs_it(&RaftGroupId::METADATA) {
         return Err(invalid(
@@ -250,7 +307,7 @@ async fn survey(
 async fn recover_group(
     cluster: &Cluster,
     group: RaftGroupId,
-    lost: &BTreeSet<NodeId>,
+    lost: &Lost,
     others: &PeerReplicas,
     deadline: Option<Instant>,
 ) -> RecoveredGroup {
@@ -262,7 +319,8 @@ async fn recover_group(
     }
     let Some(deadline) = deadline else { return result };
     let above = others.values().filter_map(|held| held.get(&group)).map(|held| held.term).max();
-    let recovered = cluster.node.recover(group, above.unwrap_or(Term(0)));
+    let damaged = lost.damaged_members(group, others);
+    let recovered = cluster.node.recover(group, above.unwrap_or(Term(0)), &damaged);
     match timeout_at(deadline, recovered).await {
         Ok(Ok(at)) => {
             result.recovered_index = Some(at.index.0);
@@ -312,15 +370,16 @@ fn obstacle(
     cluster: &Cluster,
     group: RaftGroupId,
     here: &LogStatus,
-    lost: &BTreeSet<NodeId>,
+    lost: &Lost,
     others: &PeerReplicas,
 ) -> Option<String> {
     if here.is_out {
         return Some("the replica on this broker is out of service or not open yet".to_owned());
     }
     let mut members = cluster.node.members(group).into_iter();
-    let is_unreachable =
-        |node: &NodeId| *node != cluster.me && !lost.contains(node) && !others.contains_key(node);
+    let is_unreachable = |node: &NodeId| {
+        *node != cluster.me && !lost.nodes.contains(node) && !others.contains_key(node)
+    };
     if let Some(node) = members.find(is_unreachable) {
         let id = node.broker;
         return Some(format!(
@@ -329,6 +388,10 @@ fn obstacle(
     }
     others.iter().find_map(|(node, held)| {
         let (held, id) = (held.get(&group)?, node.broker);
+        if held.is_damaged {
+            let remedy = || format!("the replica on broker {id} is damaged, and may have had more data: declare the broker lost to give that replica up");
+            return (!lost.damaged.contains(node)).then(remedy);
+        }
         if held.is_out {
             return Some(format!(
                 "the replica on broker {id} is out of service or not open yet, and may \

@@ -86,11 +86,20 @@ pub(super) async fn run(globals: &Globals, args: &UnsafeRecoverArgs) -> Result<E
 
 /// Describes the irreversible effects for the confirmation prompt.
 fn consequence(args: &UnsafeRecoverArgs, plan: &UnsafeRecovery, ready: u64) -> String {
-    let lost: Vec<_> = plan.lost.iter().map(ToString::to_string).collect();
-    let (lost, from) = (lost.join(", "), args.from);
+    let (damaged, dead): (Vec<BrokerId>, Vec<_>) =
+        plan.lost.iter().partition(|id| plan.damaged.contains(id));
+    let effects = [("permanently excludes", dead), ("gives up the damaged replicas of", damaged)];
+    let effects =
+        effects.iter().filter(|(_, brokers)| !brokers.is_empty()).map(|(effect, brokers)| {
+            format!(
+                "{effect} brokers {} and ",
+                Vec::from_iter(brokers.iter().map(ToString::to_string)).join(", ")
+            )
+        });
+    let (effects, from) = (String::from_iter(effects), args.from);
     let groups = plural(ready, "Raft group");
     format!(
-        "this permanently excludes brokers {lost} and recovers {groups} from broker {from}: \
+        "this {effects}recovers {groups} from broker {from}: \
          acknowledged records that broker {from} lacks will be lost"
     )
 }
