@@ -60,6 +60,7 @@ pub fn compare(states: States<'_>, topic: &Topic) -> Vec<Risk> {
     harms.extend(compaction(topic, &before, &after));
     harms.extend(tiering(states, topic));
     harms.extend(protection(states, topic).map(|text| (text, Some(AtRisk::Records(topic.id)))));
+    harms.extend(size_limit(states, topic).map(|text| (text, None)));
     harms.extend(guards(states, topic).into_iter().map(|text| (text, None)));
     let risk = |(text, records)| Risk { message: format!("topic {}: {text}", topic.name), records };
     harms.into_iter().map(risk).collect()
@@ -196,6 +197,16 @@ fn protection(States { before, after }: States<'_>, topic: &Topic) -> Option<Str
     is_lifted.then(|| {
         "its own retention or queue.protection lets retention delete unfinished messages".to_owned()
     })
+}
+
+fn size_limit(States { before, after }: States<'_>, topic: &Topic) -> Option<String> {
+    let [from, to] = [before, after].map(|machine| machine.partition_bytes_max(topic.id));
+    let bytes = to.filter(|_| is_tighter(from, to))?;
+    let from = from.map_or("unlimited".to_owned(), |bytes| bytes.to_string());
+    Some(format!(
+        "partition.max.bytes falls from {from} to {bytes}, which at once stops the writes to each \
+         partition of that size"
+    ))
 }
 
 fn guards(States { before, after }: States<'_>, topic: &Topic) -> Vec<String> {

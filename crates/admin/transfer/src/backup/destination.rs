@@ -24,12 +24,14 @@ const IMPORT_OVERRIDES: [(&str, &str); 5] = [
     ("message.timestamp.type", "CreateTime"),
 ];
 
-/// Config overrides that lift the topic's limits on timestamps, writers and contents during an
+/// Config overrides that lift the topic's limits on size, timestamps, writers and contents during an
 /// import. Older clusters don't have these configs and would reject them. So each override is used
 /// only if its config appears in the backup or in the cluster's defaults.
-const LIFTED_LIMITS: [(&str, &str); 9] = [
+const LIFTED_LIMITS: [(&str, &str); 10] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),
+    // The records may take more room here, with another codec or in fewer partitions.
+    ("partition.max.bytes", "-1"),
     // The records bring their versions in a header.
     ("key.versions", "false"),
     ("key.partition.delimiter", ""),

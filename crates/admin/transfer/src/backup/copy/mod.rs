@@ -64,11 +64,17 @@ pub async fn run(globals: &Globals, args: &CopyArgs) -> Result<ExitCode, Failure
         )?;
         set(client, from, true).await?;
         let copied = copy(client, &source, &placement, args).await;
+        // Without a target there is nothing to resume, so the source need not stay read-only.
+        let is_undone = copied.is_err()
+            && source.write_restriction.is_none()
+            && matches!(exists(client, to, args.partitions).await, Ok(false))
+            && set(client, from, false).await.is_ok();
         let flags = globals.cluster_flags();
         let advice = Failure::new(format!("{from} stays read-only")).next_step(format!(
             "repeat the command with --resume, or give up: delete {to}, and run `tidelog topic mode {from} --writable{flags}`"
         ));
-        let (count, moved) = copied.map_err(|failure| failure.and(advice))?;
+        let (count, moved) =
+            copied.map_err(|failure| if is_undone { failure } else { failure.and(advice) })?;
         records = Some(count);
         readers = moved;
     }
