@@ -105,6 +105,7 @@ fn focus(canary: Canary) -> &'static str {
         Canary::MovesWithoutRoom => "--only-balancer",
         Canary::UnknownProducerAccepted => "--only-forgotten",
         Canary::TornTailTimesOut => "--only-torn",
+        Canary::StalledCopyKept | Canary::LearnerCountsAsReplica => "--only-healing",
         _ => "",
     }
 }

@@ -43,7 +43,7 @@ pub struct Health {
     /// How long a broker can be down before its replicas are rebuilt on other brokers. Zero
     /// disables rebuilding. `None` if no broker is down, or the controller was unreachable.
     pub rebuild_after: Option<Duration>,
-    /// The brokers that reject produce requests because their disk is nearly full.
+    /// The brokers whose disk is nearly full, lacks inodes or does not respond. `summary` says which.
     pub low_on_space: Vec<BrokerId>,
     /// The brokers whose wall clock is more than an hour away from the time that a majority of the
     /// brokers agree on. These brokers use the agreed time instead of their own clock.
@@ -60,7 +60,11 @@ pub struct Health {
     pub leaderless: Vec<TopicPartition>,
     /// The number of partitions that cannot take a write.
     pub leaderless_count: u32,
-    /// The brokers that some of those partitions wait for.
+    /// The first 1,000 partitions that have reached `partition.max.bytes`. They don't affect the status.
+    pub full: Vec<TopicPartition>,
+    /// The number of partitions that have reached `partition.max.bytes`.
+    pub full_count: u32,
+    /// The brokers that the partitions without a leader wait for.
     pub awaited_brokers: Vec<AwaitedBroker>,
     /// One line for each queue partition that has set records aside, or has recently dropped or
     /// misplaced some. They don't affect the status.
@@ -171,6 +175,8 @@ impl Health {
             partitions: health.partitions,
             leaderless: partitions(&health.leaderless)?,
             leaderless_count: health.leaderless_count,
+            full: partitions(&health.full)?,
+            full_count: health.full_count,
             awaited_brokers: health.awaited_brokers.into_iter().map(AwaitedBroker::from).collect(),
             queue_warnings: health.queue_warnings,
             mirror_warnings: health.mirror_warnings,

@@ -109,7 +109,7 @@ impl TopicDescription {
 pub struct PartitionDescription {
     /// The partition number.
     pub partition: PartitionId,
-    /// The current leader, if known.
+    /// The current leader. `None` if it is unknown, or if it or most voters are down.
     pub leader: Option<LeaderInfo>,
     /// The brokers that are assigned a replica. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
@@ -121,6 +121,8 @@ pub struct PartitionDescription {
     pub leaving_replicas: Vec<BrokerId>,
     /// The replicas that a reassignment is adding. They are not voters yet.
     pub joining_replicas: Vec<BrokerId>,
+    /// Whether the partition has fewer live, current voters than its replication factor.
+    pub is_under_replicated: bool,
 }
 
 impl PartitionDescription {
@@ -203,7 +205,11 @@ impl TopicDescription {
 
 impl From<v1::PartitionDescription> for PartitionDescription {
     fn from(partition: v1::PartitionDescription) -> Self {
+        // Brokers before 0.3.0 don't say.
+        let lacks_replica = partition.alive_replicas.len() < partition.replicas.len()
+            || !partition.out_of_sync_replicas.is_empty();
         Self {
+            is_under_replicated: partition.under_replicated.unwrap_or(lacks_replica),
             partition: PartitionId(partition.partition),
             leader: partition.leader.map(LeaderInfo::from),
             replicas: brokers(partition.replicas),

@@ -138,7 +138,8 @@ impl Metadata {
         }
         kept.leaders.resize(kept.partitions as usize, None);
         for partition in described.partitions {
-            let hint = partition.leader.and_then(|hint| leader(hint, brokers));
+            let hint =
+                partition.leader.or(partition.last_leader).and_then(|hint| leader(hint, brokers));
             if let (Some(slot), Some(leader)) =
                 (kept.leaders.get_mut(partition.partition as usize), hint)
             {

@@ -46,8 +46,6 @@ pub struct BatchRules {
     pub batch_bytes_max: usize,
     /// The codec that the leader gives every batch, if the topic has a `compression.type`.
     pub(crate) codec: Option<tidelog_types::batch::Codec>,
-    /// The log size from which the partition refuses records.
-    pub(crate) log_bytes_max: Option<u64>,
     /// Whether every record must have a key, because the topic is compacted.
     pub needs_keys: bool,
     /// Whether an ack waits for fsync. Transactions need that, or a power loss could tear them.
@@ -141,6 +139,11 @@ impl Replica {
             ReplicaState::Coordinator(coordinator) => coordinator.is_writable(),
             ReplicaState::Quarantined(_) => false,
         }
+    }
+
+    /// The value of `partition.max.bytes`, if the replica has reached it.
+    pub(crate) fn reached_size_limit(&self) -> Option<u64> {
+        self.partition()?.reached_size_limit()
     }
 
     /// The size of the replica's log in bytes.

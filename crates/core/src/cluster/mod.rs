@@ -223,6 +223,12 @@ impl Cluster {
         self.node.live().into_iter().map(|node| node.broker).collect_tree()
     }
 
+    /// The brokers that this broker or most others can reach. Reports and the balancer go by these, so
+    /// that one cut link does not make a broker look dead.
+    pub(crate) fn running_brokers(&self) -> BTreeSet<BrokerId> {
+        self.node.running().into_iter().map(|node| node.broker).collect_tree()
+    }
+
     /// The brokers that this broker considers dead. They should not get replicas of new partitions,
     /// or be chosen to start a new partition's first election. A broker that has not been probed
     /// yet does not count as dead.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_metadata::{Machine, Partition};
-use tidelog_types::{BrokerId, RaftGroupId};
+use tidelog_types::{BrokerId, RaftGroupId, canary};
 
 use super::Cluster;
 
@@ -14,12 +14,13 @@ pub(crate) struct Replication {
     pub(crate) in_sync: Vec<BrokerId>,
     /// The live voters that lag, have lost records or their disk, or are out of service.
     pub(crate) out_of_sync: Vec<BrokerId>,
-    has_dead_replica: bool,
+    factor: usize,
 }
 
 impl Replication {
+    /// A replica that is still being copied does not count, and neither does its absence.
     pub(crate) const fn is_under_replicated(&self) -> bool {
-        self.has_dead_replica || !self.out_of_sync.is_empty()
+        self.in_sync.len() < self.factor
     }
 }
 
@@ -31,8 +32,8 @@ impl Cluster {
         group: RaftGroupId,
         partition: &Partition,
     ) -> Replication {
-        let has_dead_replica = partition.replicas.iter().any(|id| !live.contains(id));
-        let mut replication = Replication { has_dead_replica, ..Replication::default() };
+        let mut replication =
+            Replication { factor: partition.replicas.len(), ..Replication::default() };
         // The heartbeats report this broker's own quarantines too, but a moment later.
         let is_quarantined =
             || self.hosted.find(group).is_some_and(|replica| replica.leadership().is_none());
@@ -45,6 +46,22 @@ impl Cluster {
                 false => replication.in_sync.push(node.broker),
             }
         }
+        if canary!(LearnerCountsAsReplica) {
+            replication.in_sync.extend(machine.arriving(partition));
+        }
         replication
     }
+
+    /// The brokers that are known to be down. Unlike the absence from [`Cluster::running_brokers`], this
+    /// leaves out those that have not been probed yet.
+    pub(crate) fn stopped_brokers(&self, running: &BTreeSet<BrokerId>) -> Vec<BrokerId> {
+        let mut dead = self.dead_brokers();
+        dead.retain(|id| !running.contains(id));
+        dead
+    }
+}
+
+/// Whether the last known `leader` can still be in office while the `stopped` brokers are down.
+pub(crate) fn can_lead(leader: BrokerId, partition: &Partition, stopped: &[BrokerId]) -> bool {
+    !stopped.contains(&leader) && partition.has_majority(|node| !stopped.contains(&node.broker))
 }

@@ -96,7 +96,7 @@ impl Admin {
             if let Some(err) = &refresh_error {
                 debug!(%err, "serving an admin request from metadata that may be stale");
             }
-            let (machine, live) = (cluster.machine(), cluster.live_brokers());
+            let (machine, live) = (cluster.machine(), cluster.running_brokers());
             Ok(AdminView { session: self.session.clone(), cluster, machine, live, refresh_error })
         })
     }

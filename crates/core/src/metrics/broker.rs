@@ -1,6 +1,6 @@
 //! Broker-wide metrics, from its counters, Raft node and disk.
 
-use tidelog_raft::{DiskSpace, Role};
+use tidelog_raft::{Role, StorageFault};
 
 use super::catalogue as m;
 use super::page::Page;
@@ -38,6 +38,10 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.many(&m::BUILD_INFO, [([software.version(), software.commit()], 1)]);
     page.one(&m::READY, u8::from(core.not_ready().is_none()));
     page.one(&m::PANICS, crate::tasks::panics());
+    page.one(
+        &m::LOG_LINES_DROPPED,
+        core.env.log_filter.as_ref().map_or(0, |log| log.dropped_lines()),
+    );
     page.one(&m::CALLS, core.open_calls());
     page.many(
         &m::LIMIT_REACHED,
@@ -45,9 +49,13 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     );
     page.one(&m::CLIENT_BYTES, core.client_memory().used());
     page.one(&m::RECEIVE_BYTES, core.received.used());
-    let replicas = core.running().map_or(0, |cluster| cluster.hosted.all().len() as u64);
-    let most = limits::total_memory_bytes_max(&core.config) + replicas * limits::MEMORY_PER_REPLICA;
-    page.one(&m::MEMORY_MAX, most);
+    let stored = core.running().map_or(0, |cluster| {
+        let machine = cluster.machine();
+        let rules = machine.security().acls().len() + machine.security().users().len();
+        cluster.hosted.all().len() as u64 * limits::MEMORY_PER_REPLICA
+            + rules as u64 * limits::MEMORY_PER_ACL
+    });
+    page.one(&m::MEMORY_MAX, limits::total_memory_bytes_max(&core.config) + stored);
     page.one(&m::DISK_FREE_MIN_BYTES, core.config.storage.free_min.bytes());
     page.histogram(&m::FDATASYNC_SECONDS, &core.env.syncs);
 }
@@ -88,7 +96,17 @@ pub(super) fn show_node(page: &mut Page, core: &Core, cluster: &Cluster) {
     page.one(&m::DAMAGE_REPAIRED, stats.damage_repaired);
     page.one(&m::COMPACTED_BYTES, stats.compacted_bytes);
     page.one(&m::COMPACTED_RECORDS, stats.compacted_records);
-    page.one(&m::LOW_ON_SPACE, u8::from(cluster.node.space() > DiskSpace::Enough));
+    let fault = cluster.node.storage_faults().remove(&cluster.me);
+    page.one(&m::LOW_ON_SPACE, u8::from(fault == Some(StorageFault::LowSpace)));
+    let failures = [
+        ("no_inodes", StorageFault::NoInodes),
+        ("hangs", StorageFault::Hangs),
+        ("metadata_failed", StorageFault::MetadataFailed),
+    ];
+    page.many(
+        &m::STORAGE_FAULT,
+        failures.map(|(name, kind)| ([name], u8::from(fault == Some(kind)))),
+    );
     if let Some(free) = cluster.node.free_bytes() {
         page.one(&m::DISK_FREE_BYTES, free);
     }

@@ -52,7 +52,7 @@ crate::families! {
     "Consumer groups" {
         CONSUMER_GROUPS: Gauge "tidelog_consumer_groups" [], "Consumer groups that this broker coordinates, including those that get no metrics of their own because there are too many groups.";
         GROUP_MEMBERS: Gauge "tidelog_group_members" ["group"], "Members of the group.";
-        GROUP_LAG_RECORDS: Gauge "tidelog_group_lag_records" ["group", "topic"], "Retained records that the group has not committed, over all partitions with a committed offset. An upper bound for compacted topics.";
+        GROUP_LAG_RECORDS: Gauge "tidelog_group_lag_records" ["group", "topic"], "Retained records that the group has not committed, over all partitions. Without a commit, those since the partition was assigned count. An upper bound for compacted topics.";
         GROUP_LAG_SECONDS: Gauge "tidelog_group_lag_seconds" ["group", "topic"], "Age of the oldest record that the group has not committed, across all partitions. 0 if the group has caught up.";
         GROUP_OVERRUN: Gauge "tidelog_group_partitions_overrun" ["group", "topic"], "Partitions in which records were deleted, by retention or a trim, before the group committed them.";
         GROUP_PARTITIONS_UNKNOWN: Gauge "tidelog_group_partitions_unknown" [], "Partitions whose consumer lag is unknown, because their leader did not respond or the limit on measured groups was reached.";
@@ -71,6 +71,7 @@ crate::families! {
         UNDER_REPLICATED: Gauge "tidelog_partitions_under_replicated" [], "Partitions led by this broker that have an unreachable or lagging replica.";
         RACK_DEPENDENT: Gauge "tidelog_rack_dependent_raft_groups" [], "Partitions, coordinators and the metadata, if they would lose their majority with one rack. Only the controller counts them, and only in a cluster with several racks.";
         LEADERLESS: Gauge "tidelog_partitions_leaderless" [], "Replicas on this broker that know of no live leader, or that lead without a quorum. Their partitions cannot be written or read.";
+        PARTITIONS_FULL: Gauge "tidelog_partitions_full" [], "Partitions led by this broker that reject records because they have reached partition.max.bytes.";
         REPLICA_WAITING: Gauge "tidelog_replica_waiting" ["raft_group", "awaited_broker"], "1 while a replica on this broker blocks the election of a leader, because an absent broker may hold the only copy of acked records. Shows at most 1,000 waits.";
         LOG_BYTES: Gauge "tidelog_log_bytes" [], "Bytes of all replicas on disk.";
         UNSHOWN: Gauge "tidelog_replicas_unshown" [], "Replicas omitted from the per-partition metrics because the broker hosts more replicas than it reports on (docs/limits.md).";
@@ -101,6 +102,7 @@ crate::families! {
         DISK_TOTAL_BYTES: Gauge "tidelog_disk_total_bytes" [], "Used and free bytes on the disk of data_dir.";
         DISK_FREE_MIN_BYTES: Gauge "tidelog_disk_free_min_bytes" [], "The free space below which the broker rejects records: storage.free_min.";
         LOW_ON_SPACE: Gauge "tidelog_low_on_space" [], "1 while free disk space is below storage.free_min.";
+        STORAGE_FAULT: Gauge "tidelog_storage_fault" ["fault"], "1 while the disk has `no_inodes` or `hangs`, or after a failed write of the metadata (`metadata_failed`).";
         SCRUBBED_BYTES: Counter "tidelog_scrubbed_bytes_total" [], "Bytes read by the background check for corruption (scrubbing).";
         DAMAGE_FOUND: Counter "tidelog_damage_found_total" [], "Corrupt regions found on disk.";
         DAMAGE_REPAIRED: Counter "tidelog_damage_repaired_total" [], "Corrupt regions that were repaired.";
@@ -111,13 +113,14 @@ crate::families! {
         BUILD_INFO: Gauge "tidelog_build_info" ["version", "commit"], "Always 1. The labels identify the running build.";
         READY: Gauge "tidelog_ready" [], "1 if the broker is ready to serve clients.";
         PANICS: Counter "tidelog_panics_total" [], "Panics in the broker process. Each is a bug, and the log has its location.";
+        LOG_LINES_DROPPED: Counter "tidelog_log_lines_dropped_total" [], "Log lines that were dropped because the reader of stderr did not keep up.";
         BROKERS_KNOWN: Gauge "tidelog_brokers_known" [], "Brokers in the cluster.";
         BROKERS_ALIVE: Gauge "tidelog_brokers_alive" [], "Brokers that this broker can reach, including itself.";
         CALLS: Gauge "tidelog_calls" [], "In-flight client calls, including streams. Limited by limits.calls.";
         RECEIVE_BYTES: Gauge "tidelog_receive_bytes" [], "Bytes of partially received requests and large unsent responses. Limited by limits.receive_bytes.";
         CLIENT_BYTES: Gauge "tidelog_client_bytes" [], "Memory that connections, calls and their buffers hold. Limited by limits.client_bytes.";
         LIMIT_REACHED: Counter "tidelog_limit_reached_total" ["limit"], "How often the broker refused or delayed work because of a limit (docs/limits.md).";
-        MEMORY_MAX: Gauge "tidelog_memory_bytes_max" [], "Upper bound on memory use with the current configuration and replicas (docs/limits.md).";
+        MEMORY_MAX: Gauge "tidelog_memory_bytes_max" [], "Upper bound on memory use with the current configuration, replicas, users and ACLs (docs/limits.md).";
     }
     "Process" {
         PROCESS_CPU: Counter "process_cpu_seconds_total" [], "CPU time of the process, user and system.";

@@ -1,7 +1,8 @@
 //! Metrics of the hosted replicas: totals, and per-partition values up to a limit.
 
-use tidelog_raft::{Progress, Role};
-use tidelog_types::{NodeId, Term};
+use crate::cluster::replication::can_lead;
+use tidelog_raft::{DiskSpace, Progress, Role};
+use tidelog_types::Term;
 
 use super::catalogue as m;
 use super::page::Page;
@@ -25,7 +26,10 @@ struct Row {
 
 pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
     let replicas = cluster.hosted.all();
-    let (machine, live, dead) = (cluster.machine(), cluster.live_brokers(), cluster.dead_brokers());
+    let (machine, live) = (cluster.machine(), cluster.running_brokers());
+    let stopped = cluster.stopped_brokers(&live);
+    let is_hung = cluster.node.space() == DiskSpace::Hangs;
+    let mut full = 0;
     let (mut led, mut out, mut leaderless, mut under, mut bytes) = (0, 0, 0, 0, 0);
     let (mut rows, mut unshown) = (Vec::new(), 0);
     for (n, replica) in replicas.iter().enumerate() {
@@ -33,24 +37,35 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
             tokio::task::yield_now().await;
         }
         let now = replica.leadership();
-        let leads = now.filter(|now| now.role == Role::Leader);
-        // A leader that loses its quorum does not step down, but it stops serving. Count it as
-        // leaderless.
-        let serves = leads.filter(|now| now.ready);
-        // A follower that cannot reach a quorum starts no new term, so it still names its old
-        // leader. Count the replica as leaderless if that leader is dead.
-        let is_dead = |leader: NodeId| dead.contains(&leader.broker);
-        let has_no_leader = now.is_some_and(|now| now.leader.is_none_or(is_dead));
-        leaderless += u64::from(has_no_leader || leads.is_some() && serves.is_none());
-        out += u64::from(replica.is_out_of_service());
+        let serves = now.filter(|now| now.role == Role::Leader && now.ready);
+        let is_out = replica.is_out_of_service();
+        out += u64::from(is_out);
+        let stored = machine.partition(replica.group);
+        let replication = |stored| cluster.replication(&machine, &live, replica.group, stored);
+        // No leader tells a learner or a removed replica anything while it cannot reach it.
+        let voted = stored.filter(|stored| stored.voters.contains(&cluster.me));
+        leaderless +=
+            u64::from(voted.is_some_and(|stored| match now.filter(|_| !is_out && !is_hung) {
+                // A leader that loses its quorum does not step down, but it stops serving.
+                Some(now) if now.role == Role::Leader => !replica.is_writable(),
+                // A follower that cannot reach a quorum starts no new term, so it still names its old leader.
+                Some(now) => {
+                    !now.leader.is_some_and(|leader| can_lead(leader.broker, stored, &stopped))
+                }
+                // This replica follows no leader, but the others may.
+                None => {
+                    let others = replication(stored).in_sync;
+                    !stored
+                        .has_majority(|node| *node != cluster.me && others.contains(&node.broker))
+                }
+            }));
         let log_bytes = replica.log_bytes();
         bytes += log_bytes;
         if serves.is_some() {
             led += 1;
-            let partition = machine.partition(replica.group);
-            under += u64::from(partition.is_some_and(|partition| {
-                cluster.replication(&machine, &live, replica.group, partition).is_under_replicated()
-            }));
+            under +=
+                u64::from(stored.is_some_and(|stored| replication(stored).is_under_replicated()));
+            full += u64::from(replica.reached_size_limit().is_some());
         }
         let Some(partition) = replica.partition() else { continue };
         if rows.len() < limits::METRICS_REPLICAS_MAX {
@@ -77,6 +92,7 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         dependents.unwrap_or_default().values().map(Vec::len).sum::<usize>(),
     );
     page.one(&m::LEADERLESS, leaderless);
+    page.one(&m::PARTITIONS_FULL, full);
     page.one(&m::LOG_BYTES, bytes);
     page.one(&m::UNSHOWN, unshown);
 

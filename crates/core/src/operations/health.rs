@@ -1,5 +1,6 @@
 //! `ClusterHealth`: the health of the cluster as this broker sees it.
 
+use super::health_summary::{summarize_faults, summarize_links, summarize_waits};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -25,10 +26,6 @@ const RECHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// How many partitions are checked before yielding to other tasks.
 const PARTITIONS_PER_YIELD: u32 = 256;
-
-/// The maximum number of one-way links (broker A cannot connect to B, although B can connect to A)
-/// that the summary text names. The response lists all of them.
-const SUMMARY_LINKS_MAX: usize = 4;
 
 /// The partitions that have one kind of problem: the total, and the names of the first few.
 #[derive(Default)]
@@ -115,7 +112,9 @@ impl Session {
 struct Problems {
     /// The Raft groups that cannot take a write.
     offline: BTreeSet<RaftGroupId>,
-    /// The brokers that some of those Raft groups wait for.
+    /// The partitions that have reached `partition.max.bytes`.
+    full: BTreeSet<RaftGroupId>,
+    /// The brokers that the offline Raft groups wait for.
     awaited: Vec<AwaitedBroker>,
     queue_warnings: Vec<String>,
     mirror_warnings: Vec<String>,
@@ -137,6 +136,7 @@ impl Problems {
         let queue_warnings = availability.queue_warnings.clone();
         Self {
             awaited: availability.awaited_brokers(|group| cluster.machine().partition_name(group)),
+            full: availability.full.clone(),
             queue_warnings,
             mirror_warnings: availability.mirror_warnings.clone(),
             remote_warnings: availability.remote_warnings.clone(),
@@ -151,11 +151,12 @@ impl Problems {
 
 async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthResponse {
     let machine = cluster.machine();
-    let live = cluster.live_brokers();
+    let live = cluster.running_brokers();
     let dead: Vec<_> =
         machine.brokers().filter(|broker| !live.contains(&broker.id)).map(|b| b.id.0).collect();
     let (mut partitions, mut leaderless, mut under) =
         (0, PartitionList::default(), PartitionList::default());
+    let mut full = PartitionList::default();
     // The response lists only the first few partitions, so put users' topics before internal ones.
     let (internal, of_users): (Vec<_>, Vec<_>) =
         machine.live_topics().partition(|topic| topic.id.is_internal());
@@ -170,19 +171,25 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
             if problems.offline.contains(&group) {
                 leaderless.add(topic.name.as_str(), number);
             }
+            if problems.full.contains(&group) {
+                full.add(topic.name.as_str(), number);
+            }
             if cluster.replication(&machine, &live, group, partition).is_under_replicated() {
                 under.add(topic.name.as_str(), number);
             }
         }
     }
     let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
-    let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.skewed_clocks()));
+    let faults = cluster.node.storage_faults();
+    let low = Vec::from_iter(faults.keys().map(|node| node.broker.0));
+    let off = ids(cluster.node.skewed_clocks());
     let has_controller = !problems.offline.contains(&RaftGroupId::METADATA);
     let controller =
         cluster.controller().filter(|node| has_controller && live.contains(&node.broker));
     let links = cluster.node.one_way_links().into_iter();
     let one_way: Vec<_> =
         links.map(|it| OneWayLink { from_broker_id: it.from.0, to_broker_id: it.to.0 }).collect();
+    let links = summarize_links(&one_way, &cluster.node.cut_links());
     let slow = ids(cluster.node.slow());
     let delays = slow.iter().map(|id| format!("broker {id} is far slower than its peers"));
     let delays: String = delays.chain(problems.opening).map(|line| format!("; {line}")).collect();
@@ -190,7 +197,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         !delays.is_empty() || !dead.is_empty() || !low.is_empty() || !off.is_empty();
     let status = if controller.is_none() || leaderless.count > 0 {
         HealthStatus::Unavailable
-    } else if has_broker_problem || !one_way.is_empty() || under.count > 0 {
+    } else if has_broker_problem || !links.is_empty() || under.count > 0 {
         HealthStatus::Degraded
     } else {
         HealthStatus::Healthy
@@ -207,21 +214,17 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         status: status.into(),
         summary: format!(
             "{} of {brokers} brokers are alive; {counted}: {} offline, {} \
-             under-replicated{delays}{}{}{}{}{}",
+             under-replicated{}{delays}{}{}{links}{}{}",
             brokers - dead.len(),
             leaderless.count,
             under.count,
-            match low.len() {
-                0 => String::new(),
-                1 => "; 1 broker has a disk that is nearly full".to_owned(),
-                low => format!("; {low} brokers have disks that are nearly full"),
-            },
+            if full.count == 0 { String::new() } else { format!(", {} full", full.count) },
+            summarize_faults(&faults),
             match off.len() {
                 0 => String::new(),
                 1 => "; 1 broker has clock skew".to_owned(),
                 off => format!("; {off} brokers have clock skew"),
             },
-            summarize_links(&one_way),
             summarize_waits(&problems.awaited),
             if controller.is_none() { "; the metadata Raft group has no leader" } else { "" }
         ),
@@ -233,6 +236,8 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         leaderless: leaderless.named,
         under_replicated_count: under.count,
         under_replicated: under.named,
+        full_count: full.count,
+        full: full.named,
         low_on_space_broker_ids: low,
         clock_off_broker_ids: off,
         slow_broker_ids: slow,
@@ -262,44 +267,4 @@ fn with_tls_problems(mut health: ClusterHealthResponse, tls: &Tls) -> ClusterHea
         }
     }
     health
-}
-
-/// The part of the summary that says which brokers cannot connect to which. It is empty if all
-/// connections work.
-fn summarize_links(links: &[OneWayLink]) -> String {
-    let describe = |OneWayLink { from_broker_id, to_broker_id }: &OneWayLink| {
-        format!("; broker {from_broker_id} cannot connect to broker {to_broker_id}")
-    };
-    let named: String = links.iter().take(SUMMARY_LINKS_MAX).map(describe).collect();
-    match links.len().saturating_sub(SUMMARY_LINKS_MAX) {
-        0 => named,
-        more => format!("{named} (and {more} more)"),
-    }
-}
-
-/// The part of the summary that names the absent brokers that Raft groups wait for.
-fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
-    let describe = |AwaitedBroker { broker_id, raft_groups, names }: &AwaitedBroker| {
-        let first = names.first().map_or("", String::as_str);
-        let waiting = match raft_groups {
-            1 => format!("{first} waits"),
-            _ => format!("{first} and {} more wait", raft_groups - 1),
-        };
-        format!("; {waiting} for broker {broker_id}")
-    };
-    awaited.iter().map(describe).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_summary_names_the_first_broken_directions() {
-        let link = |to_broker_id| OneWayLink { from_broker_id: 1, to_broker_id };
-        let links: Vec<_> = (2..=7).map(link).collect();
-        assert_eq!(summarize_links(&[]), "");
-        assert_eq!(summarize_links(&links[..1]), "; broker 1 cannot connect to broker 2");
-        assert!(summarize_links(&links).ends_with("connect to broker 5 (and 2 more)"));
-    }
 }

@@ -5,6 +5,7 @@ mod cluster_settings;
 pub(crate) mod connections;
 mod features;
 pub(crate) mod health;
+mod health_summary;
 mod moves;
 mod outages;
 pub(crate) mod partitions;

@@ -35,7 +35,10 @@ const WAITS_NAMED_MAX: usize = 10;
 #[derive(Debug, Default)]
 pub(crate) struct Availability {
     writable: BTreeSet<RaftGroupId>,
-    /// The live brokers that have not reported, because they are slow or run an earlier release.
+    /// The partitions that have reached `partition.max.bytes`.
+    pub(crate) full: BTreeSet<RaftGroupId>,
+    /// The running brokers that have not reported, because they are slow, are behind a cut link or run
+    /// an earlier release.
     unknown: BTreeSet<BrokerId>,
     /// The absent brokers that the replicas of each Raft group wait for.
     waits: BTreeMap<RaftGroupId, BTreeSet<BrokerId>>,
@@ -53,7 +56,7 @@ pub(crate) struct Availability {
 impl Availability {
     /// Collects this broker's report alone.
     pub(crate) async fn local(core: &Core, cluster: &Cluster) -> Self {
-        let mut availability = Self { unknown: cluster.live_brokers(), ..Self::default() };
+        let mut availability = Self { unknown: cluster.running_brokers(), ..Self::default() };
         availability.add(cluster.me.broker, report(core, cluster).await);
         availability
     }
@@ -62,7 +65,7 @@ impl Availability {
     pub(crate) async fn survey(core: &Core, cluster: &Cluster) -> Self {
         let mut availability = Self::local(core, cluster).await;
         let replies = cluster.ask_all(
-            availability.unknown.clone(),
+            &availability.unknown & &cluster.live_brokers(),
             &ReportAvailabilityRequest {},
             RESPONSE_TIMEOUT,
         );
@@ -75,6 +78,7 @@ impl Availability {
     fn add(&mut self, broker: BrokerId, report: ReportAvailabilityResponse) {
         self.unknown.remove(&broker);
         self.writable.extend(report.writable_groups.iter().filter_map(decode));
+        self.full.extend(report.full_groups.iter().filter_map(decode));
         self.queue_warnings.extend(report.queue_warnings);
         self.queue_warnings.truncate(FEATURE_WARNINGS_MAX);
         self.balancer_warnings.extend(report.balancer_warnings);
@@ -146,8 +150,10 @@ pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailability
         absent_broker_ids: absent.iter().map(|node| node.broker.0).collect(),
     }));
     for replicas in cluster.hosted.all().chunks(REPLICAS_PER_YIELD) {
-        let writable = replicas.iter().filter(|replica| replica.is_writable());
-        report.writable_groups.extend(writable.map(|replica| encode(replica.group)));
+        for replica in replicas.iter().filter(|replica| replica.is_writable()) {
+            report.writable_groups.push(encode(replica.group));
+            report.full_groups.extend(replica.reached_size_limit().map(|_| encode(replica.group)));
+        }
         yield_now().await;
     }
     report

@@ -297,6 +297,7 @@ fn better_leader(
     let can_lead = |node: NodeId| {
         settled(&node)
             && !cluster.node.unfit_to_lead().contains(&node)
+            && cluster.node.reaches_members(node, replica.group)
             && replica.raft_status().is_some_and(|status| {
                 status.voters.contains(&node)
                     && cluster.node.reaches_quorum(node, &status.voters)

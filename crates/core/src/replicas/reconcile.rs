@@ -182,16 +182,19 @@ fn needs_fresh_metadata(cluster: &Cluster, scope: Scope<'_>) -> bool {
 fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionConfig> {
     let (partition, config) = (machine.partition(group)?, machine.topic_config(group.topic)?);
     // A read-only topic keeps all its records, so that a copy of it can resume.
-    let is_frozen =
-        machine.mirrors().mode(group.topic).is_some_and(|mode| mode.mode == WriteMode::ReadOnly)
-            || machine.refuse_restoring(group.topic).is_err()
-            || machine.is_seed(group.topic)
-                && machine.topic(group.topic)?.state == TopicState::Deleting;
+    let mode = machine.mirrors().mode(group.topic).map(|mode| mode.mode);
+    let is_mirror = mode == Some(WriteMode::Mirror);
+    let is_frozen = mode == Some(WriteMode::ReadOnly)
+        || machine.refuse_restoring(group.topic).is_err()
+        || machine.is_seed(group.topic)
+            && machine.topic(group.topic)?.state == TopicState::Deleting;
     let retains = !is_frozen && !machine.follows_log_start(group.topic);
     Some(PartitionConfig {
         segment_bytes: config.segment_bytes.min(machine.segment_bytes_max(group.topic)),
         retention: config.retention.filter(|_| retains),
         retention_bytes: config.retention_bytes.filter(|_| retains),
+        // A mirror must store whatever its source has.
+        bytes_max: machine.partition_bytes_max(group.topic).filter(|_| !is_frozen && !is_mirror),
         segment_age: config.segment_age,
         compaction: config.compaction.filter(|_| !is_frozen),
         durability: config.durability,
@@ -267,7 +270,6 @@ fn wanted(cluster: &Cluster, scope: Scope<'_>) -> Vec<Wanted> {
             rules: BatchRules {
                 batch_bytes_max: config.batch_bytes_max as usize,
                 codec: machine.topic_codec(topic.id),
-                log_bytes_max: machine.partition_bytes_max(topic.id),
                 needs_keys: config.compaction.is_some(),
                 is_durable: config.durability == tidelog_types::Durability::Fsync,
                 log_append_time: timestamps.log_append_time,

@@ -54,6 +54,7 @@ These limits bound a broker's memory. The maximum is the sum of:
 - {} for decompression, and {} for subscriptions
 - `storage.compact_keys` and {} for compaction
 - {} for each replica
+- {} for each user and each ACL
 
 With the defaults and no replicas the sum is {}. The metric `tidelog_memory_bytes_max` reports the sum for the effective configuration.
 Each idempotent producer that a partition remembers adds about 150 bytes, and as much again on the leader. Queues add
@@ -62,7 +63,7 @@ if any topic has `key.index` or any queue has a deduplication window. Registered
 and the parsed form of at most 8MiB of them. Mirrors add the memory for their sources' responses.
 Traffic between brokers is not included, because clients have no access to the internal listener.
 
-If the broker's cgroup has a memory limit below the sum, the broker lowers the keys above that are not configured, all by the
+If the broker's cgroup has a `memory.max` or `memory.high` below the sum, the broker lowers the keys above that are not configured, all by the
 same share, and logs their values. It stops once they total about half of the limit. If the sum still exceeds the limit, as it does
 below about 1.25GiB, the broker logs a warning. `tidelog server --print-config` shows the effective values.
 
@@ -74,7 +75,8 @@ refuses everything but administration. New connections are refused earlier, so t
 ## Fair shares
 
 A *client* is all connections of one user. Without a login, it is all connections with the same address and
-client id, apart from a number or a UUID at the id's end. So give each application its own user or id.
+client id, apart from a number or a UUID at the id's end. Sixteen or more ids of one length from one address are one client too.
+So give each application its own user or id.
 
 A client that is alone may fill any limit. When another client then
 lacks room, the broker looks for holders that have more than twice as much, and at least a thirty-second of the whole:
@@ -105,6 +107,7 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
         size(FETCH_COPIES * SUBSCRIBE_BYTES_MAX as u64),
         size(COMPACT_BYTES),
         size(MEMORY_PER_REPLICA),
+        size(MEMORY_PER_ACL),
         size(memory_bytes_max(&Config::default())),
         size(CONNECTION_BYTES as u64),
         size(BUFFERED_CONNECTION_BYTES as u64),

@@ -70,6 +70,7 @@ fn names_follow_the_conventions_of_prometheus() {
             "result",
             "limit",
             "kind",
+            "fault",
             "method",
             "action",
             "raft_group",

@@ -71,7 +71,8 @@ impl Scenario {
         let breakages = [Dead, HungDisk, NoInodes, WriteErrors];
         let host = (dice.within(1..u64::from(HOSTS) + 1) as u32, dice.pick(&breakages));
         let host = dice.percent(80).then_some(host);
-        let receiver = Some(dice.pick(&breakages)).filter(|_| host.is_some() && dice.percent(40));
+        let receiver = dice.pick(&breakages);
+        let receiver = (host.is_some() && dice.percent(40)).then_some(receiver);
         let has_two_spares = receiver.is_some() || has_default_timers || dice.percent(40);
         let spares = 1 + u32::from(has_two_spares);
         let mut broker = |ids: std::ops::Range<u32>| {
@@ -85,7 +86,7 @@ impl Scenario {
                 (one, broker(one + 1..HOSTS + spares + 1))
             }
         };
-        let cut = Some(cut).filter(|_| host.is_none() || receiver.is_none() && dice.percent(40));
+        let cut = (host.is_none() || receiver.is_none() && dice.percent(40)).then_some(cut);
         let limit = dice.pick(&[Limit::Compacted, Limit::Retained, Limit::Trimmed, Limit::Raised]);
         Self {
             spares,

@@ -81,14 +81,18 @@ impl World {
 }
 
 async fn compare(clients: &[(u32, Client)], state: &State) -> Result<(), String> {
-    let (real, ..) = state;
+    let (real, _, cut) = state;
     let (mut pages, mut under_replicated) = (String::new(), 0);
     for (id, client) in clients.iter().filter(|(id, _)| !real.dead.contains(id)) {
         let health = client.admin().health().await;
         let health = health.map_err(|err| format!("broker {id} reports nothing: {err}"))?;
-        check_health(&health, state).map_err(|what| format!("broker {id} {what}: {health:?}"))?;
+        let is_cut_off = cut.is_some_and(|(one, other)| [one, other].contains(id));
+        check_health(&health, state, is_cut_off)
+            .map_err(|what| format!("broker {id} {what}: {health:?}"))?;
         let has_leader = |partition: &&TopicPartition| !health.leaderless.contains(partition);
-        under_replicated = health.under_replicated.iter().filter(has_leader).count();
+        if !is_cut_off {
+            under_replicated = health.under_replicated.iter().filter(has_leader).count();
+        }
         pages += &scrape(*id).await.map_err(|err| format!("broker {id} has no metrics: {err}"))?;
     }
     let sum = |metric: &str| -> usize {
@@ -108,7 +112,13 @@ async fn compare(clients: &[(u32, Client)], state: &State) -> Result<(), String>
     ))
 }
 
-fn check_health(health: &Health, (real, broken, cut): &State) -> Result<(), &'static str> {
+/// A broker that `is_cut_off` from another cannot know what only that one reports. It may then miss a
+/// problem, but must invent none, and must not call the cluster healthy.
+fn check_health(
+    health: &Health,
+    (real, broken, cut): &State,
+    is_cut_off: bool,
+) -> Result<(), &'static str> {
     // Nothing is written to the coordinators, so their real state is unknown.
     let names = |partitions: &[TopicPartition]| -> BTreeSet<String> {
         let names = partitions.iter().map(ToString::to_string);
@@ -118,7 +128,7 @@ fn check_health(health: &Health, (real, broken, cut): &State) -> Result<(), &'st
         dead: health.dead_brokers.iter().map(|broker| broker.0).collect(),
         offline: names(&health.leaderless),
         under_replicated: names(&health.under_replicated),
-        full: real.full.clone(), // FULL
+        full: names(&health.full),
     };
     let says = |text: &str| health.summary.contains(text);
     let has = |breakage| broken.values().any(|other| *other == breakage);
@@ -126,12 +136,17 @@ fn check_health(health: &Health, (real, broken, cut): &State) -> Result<(), &'st
         cut.is_some_and(|(one, other)| !real.dead.contains(&one) && !real.dead.contains(&other));
     let has_fault = is_cut || broken.values().any(|breakage| *breakage != Breakage::WriteErrors);
     let is_sound = !has_fault && real.offline.is_empty() && real.under_replicated.is_empty();
+    let is_part = reported.dead == real.dead
+        && reported.offline.is_subset(&real.offline)
+        && reported.under_replicated.is_subset(&real.under_replicated)
+        && reported.full.is_subset(&real.full);
+    let names = |text, breakage| says(text) == has(breakage) || is_cut_off && has(breakage);
     let checks = [
-        (reported == *real, "reports other brokers or partitions"),
+        (reported == *real || is_cut_off && is_part, "reports other brokers or partitions"),
         (health.status != HealthStatus::Healthy || is_sound, "reports a healthy cluster"),
         (says("cannot reach each other") == is_cut, "is wrong about a cut link"),
-        (says("inodes") == has(Breakage::NoInodes), "is wrong about inodes"),
-        (says("not responding") == has(Breakage::HungDisk), "is wrong about a hung disk"),
+        (names("inodes", Breakage::NoInodes), "is wrong about inodes"),
+        (names("not responding", Breakage::HungDisk), "is wrong about a hung disk"),
         (!says("nearly full"), "reports a disk as nearly full"),
     ];
     checks.into_iter().try_for_each(|(holds, what)| holds.then_some(()).ok_or(what))

@@ -45,7 +45,7 @@ impl World {
         let producer = client.producer().delivery_timeout(DELIVERY_TIMEOUT).build().await?;
         let write = async |partition: (&'static str, u32)| {
             let bytes = if partition.0 == CAPPED { LARGE_BYTES } else { SMALL_BYTES };
-            for number in BALLAST_RECORDS.. {
+            for number in BALLAST_RECORDS..u64::MAX {
                 self.send(&producer, partition, number, bytes).await;
                 sleep(WRITE_EVERY).await;
             }

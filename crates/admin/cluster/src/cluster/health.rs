@@ -67,6 +67,9 @@ pub struct HealthView {
     under_replicated_count: u32,
     leaderless: Vec<String>,
     under_replicated: Vec<String>,
+    /// The partitions that have reached `partition.max.bytes`.
+    full_count: u32,
+    full: Vec<String>,
     /// Problems that don't affect the status, such as a listener that admits anyone.
     warnings: Vec<String>,
 }
@@ -192,6 +195,8 @@ impl From<Health> for HealthView {
             low_on_space: health.low_on_space.into_iter().map(|broker| broker.0).collect(),
             clocks_off: health.clocks_off.into_iter().map(|broker| broker.0).collect(),
             slow_brokers: health.slow_brokers.into_iter().map(|broker| broker.0).collect(),
+            full_count: health.full_count,
+            full: names(&health.full),
             returning_leaders: health.returning_leaders,
             one_way_links: links
                 .map(|link| OneWayLink { from: link.from.0, to: link.to.0 })
@@ -260,10 +265,11 @@ impl HealthView {
         let names = |ids: &[u32]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
         let properties = [
             ("dead brokers", names(&self.dead_brokers)),
-            ("full or unresponsive disks", names(&self.low_on_space)),
+            ("full or failing disks", names(&self.low_on_space)),
             ("clock skew", names(&self.clocks_off)),
             ("offline", abbreviate(&self.leaderless, self.leaderless_count)),
             ("under-replicated", abbreviate(&self.under_replicated, self.under_replicated_count)),
+            ("at partition.max.bytes", abbreviate(&self.full, self.full_count)),
         ];
         let page = Page::new()
             .verdict(self.healthy, format!("{}: {}", self.status, self.summary))

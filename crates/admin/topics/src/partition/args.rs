@@ -33,7 +33,7 @@ pub struct ListArgs {
     /// List only these topics
     #[arg(value_name = "TOPIC")]
     pub(crate) topics: Vec<TopicName>,
-    /// List only partitions with a replica that is unavailable or behind
+    /// List only partitions with fewer live, current replicas than their factor
     #[arg(long)]
     pub(crate) under_replicated: bool,
     /// List only partitions without a leader
@@ -108,7 +108,7 @@ pub struct UnsafeRecoverArgs {
     /// The surviving broker to recover from
     #[arg(long, value_name = "BROKER")]
     pub(crate) from: u32,
-    /// The permanently lost brokers; required with -y [default: all unreachable brokers]
+    /// The brokers that are lost, or whose replicas are damaged; required with -y [default: all such]
     #[arg(long, value_name = "BROKERS", value_delimiter = ',')]
     pub(crate) lost: Vec<u32>,
     /// Show what would be recovered and lost without changing anything

@@ -42,7 +42,7 @@ pub(super) async fn run(globals: &Globals, args: &ListArgs) -> Result<ExitCode, 
 
 impl ListArgs {
     fn wants(&self, partition: &PartitionView) -> bool {
-        let unwanted = (self.under_replicated && !partition.is_under_replicated())
+        let unwanted = (self.under_replicated && !partition.is_under_replicated)
             || (self.leaderless && partition.leader.is_some())
             || (self.moving && partition.is_settled());
         !unwanted

@@ -124,7 +124,7 @@ impl Row {
 
     fn cells(&self) -> Vec<String> {
         let topic = &self.topic;
-        let under_replicated = topic.partitions.iter().filter(|one| one.is_under_replicated());
+        let under_replicated = topic.partitions.iter().filter(|one| one.is_under_replicated);
         vec![
             topic.name.clone(),
             topic.partitions.len().to_string(),

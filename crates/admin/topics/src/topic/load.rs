@@ -80,6 +80,9 @@ pub async fn describe_with_offsets(
             let is_out = |id: &u32| out.contains(&(*id, name.clone()));
             partition.out_of_service = partition.replicas.iter().copied().filter(is_out).collect();
             partition.live_replicas.retain(|id| !is_out(id));
+            // The replica's own broker knows it a heartbeat sooner.
+            partition.is_under_replicated |=
+                partition.out_of_service.iter().any(|id| !partition.joining.contains(id));
             partition.log_start = earliest.get(&name).map(|listed| listed.offset.0);
             partition.gaps = latest.get(&name).map(|listed| listed.gaps).unwrap_or_default();
             partition.high_watermark = latest.get(&name).map(|listed| listed.offset.0);
@@ -149,6 +152,7 @@ impl From<PartitionDescription> for PartitionView {
             replicas: ids(partition.replicas),
             live_replicas: ids(partition.alive_replicas),
             out_of_service: Vec::new(),
+            is_under_replicated: partition.is_under_replicated,
             out_of_sync: ids(partition.out_of_sync_replicas),
             joining: ids(partition.joining_replicas),
             leaving: ids(partition.leaving_replicas),

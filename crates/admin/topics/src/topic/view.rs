@@ -32,6 +32,8 @@ pub struct PartitionView {
     pub(crate) out_of_service: Vec<u32>,
     /// Replicas whose broker is alive, but that lag, have lost records or are out of service.
     pub(crate) out_of_sync: Vec<u32>,
+    #[serde(skip)]
+    pub(crate) is_under_replicated: bool,
     pub(crate) joining: Vec<u32>,
     pub(crate) leaving: Vec<u32>,
     pub(crate) log_start: Option<u64>,
@@ -95,11 +97,6 @@ impl TopicView {
 }
 
 impl PartitionView {
-    /// Returns whether any replica is unavailable or out of sync.
-    pub(crate) fn is_under_replicated(&self) -> bool {
-        self.live_replicas.len() < self.replicas.len() || !self.out_of_sync.is_empty()
-    }
-
     /// Formats the live replicas, followed by those that are behind or out of service for repair:
     /// `1 (2 behind) (3 out)`.
     pub(crate) fn live(&self) -> String {
@@ -191,20 +188,19 @@ mod tests {
             live_replicas: vec![2],
             out_of_service: Vec::new(),
             out_of_sync: Vec::new(),
+            is_under_replicated: true,
             joining: Vec::new(),
             leaving: Vec::new(),
             log_start: Some(5),
             high_watermark: None,
             gaps: Gaps::default(),
         };
-        assert!(partition.is_under_replicated());
         assert_eq!(partition.cells(), ["0", "-", "-", "1,2,3", "2", "5", "-", "-"]);
         assert_eq!(ids(&[]), "-");
         partition.out_of_service = vec![1, 3];
         assert_eq!(partition.live(), "2 (1,3 out)");
         (partition.live_replicas, partition.out_of_service) = (vec![1, 2, 3], Vec::new());
         partition.out_of_sync = vec![3];
-        assert!(partition.is_under_replicated());
         assert_eq!(partition.live(), "1,2 (3 behind)");
     }
 }

@@ -101,10 +101,9 @@ fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
                 v1::LeaderHint::new(leader.node.broker, None, leader.term.to_leader_epoch())
             }),
             replicas: partition.replicas.iter().map(|broker| broker.0).collect(),
-            alive_replicas: Vec::new(),
-            out_of_sync_replicas: Vec::new(),
             leaving_replicas: partition.leaving.iter().map(|one| one.node.broker.0).collect(),
             joining_replicas: joining(machine, partition),
+            ..Default::default()
         };
     v1::TopicDescription {
         name: topic.name.to_string(),

@@ -155,7 +155,7 @@ impl Session {
                 || Error::new(ErrorCode::OffsetOutOfRange, format!("offset {offset} is negative"));
             let next = Offset::from_wire(offset).ok_or_else(negative)?;
             let mut view = partition.watermarks();
-            if partition.was_paused() {
+            if partition.may_be_deposed() {
                 view = Box::pin(fresh_view(&self.core, &cluster, partition)).await?;
             }
             if !(view.progress.log_start..=view.progress.high_watermark).contains(&next) {

@@ -2,6 +2,7 @@
 //! responding broker knows: which brokers are alive, the current leaders, and addresses on the
 //! listener that received the call.
 
+use crate::cluster::replication::can_lead;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_metadata::Machine;
@@ -91,6 +92,7 @@ pub(super) fn complete_topic(
         Some(WriteMode::Mirror) => "mirror".to_owned(),
         _ => String::new(),
     };
+    let stopped = cluster.stopped_brokers(live);
     for partition in &mut topic.partitions {
         let group = RaftGroupId::new(id, PartitionId(partition.partition));
         // A local replica may know a newer leader than the stored description names, so take the
@@ -101,8 +103,12 @@ pub(super) fn complete_topic(
         let replicas = partition.replicas.iter().copied();
         partition.alive_replicas = replicas.filter(|id| live.contains(&BrokerId(*id))).collect();
         if let Some(stored) = machine.partition(group) {
-            let behind = cluster.replication(&machine, live, group, stored).out_of_sync;
-            partition.out_of_sync_replicas = behind.into_iter().map(|broker| broker.0).collect();
+            let replication = cluster.replication(&machine, live, group, stored);
+            partition.under_replicated = Some(replication.is_under_replicated());
+            partition.out_of_sync_replicas =
+                replication.out_of_sync.iter().map(|broker| broker.0).collect();
+            partition.last_leader =
+                partition.leader.take_if(|hint| !can_lead(hint.broker(), stored, &stopped));
         }
     }
 }

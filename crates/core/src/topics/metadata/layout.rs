@@ -39,7 +39,7 @@ pub struct BrokerAddress {
     pub address: HostPort,
     /// Its rack.
     pub rack: Option<String>,
-    /// Whether the responding broker can reach it.
+    /// Whether the responding broker or most others can reach it.
     pub is_live: bool,
     /// How long the responding broker has considered it dead. Zero if it does not.
     pub down_for: Duration,
@@ -96,7 +96,7 @@ impl Session {
     /// If this broker has no metadata yet.
     pub fn brokers(&self) -> Result<Brokers, Error> {
         let cluster = self.core.cluster()?;
-        let (machine, live) = (cluster.machine(), cluster.live_brokers());
+        let (machine, live) = (cluster.machine(), cluster.running_brokers());
         let listener = self.listener().name();
         let describe = |broker: &Broker| {
             let at = broker.address(&listener)?;
@@ -131,7 +131,7 @@ impl Session {
             // Try to catch up with the controller, so that the list reflects a topic that the
             // client has just created or deleted through another broker.
             let _ = cluster.catch_up_in_memory(Instant::now() + OPTIONAL_REFRESH_TIMEOUT).await;
-            let (machine, live) = (cluster.machine(), cluster.live_brokers());
+            let (machine, live) = (cluster.machine(), cluster.running_brokers());
             let visible = machine.live_topics().filter(|topic| {
                 !topic.id.is_internal() && self.may_describe(Resource::Topic(topic.name.as_str()))
             });
@@ -157,7 +157,7 @@ impl Session {
                 // would send keys to the wrong partitions.
                 let _ = cluster.catch_up_in_memory(Instant::now() + OPTIONAL_REFRESH_TIMEOUT).await;
             }
-            let (machine, live) = (cluster.machine(), cluster.live_brokers());
+            let (machine, live) = (cluster.machine(), cluster.running_brokers());
             let describe = |wanted: &TopicRef| {
                 let found = find(&machine, wanted);
                 let name = match wanted {

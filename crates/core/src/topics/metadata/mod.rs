@@ -50,7 +50,7 @@ impl Session {
             return Ok(response);
         };
         let mut brokers = cluster.view.brokers().await.map_err(view_failed)?;
-        complete_brokers(self, &cluster, &cluster.live_brokers(), &mut brokers);
+        complete_brokers(self, &cluster, &cluster.running_brokers(), &mut brokers);
         let machine = cluster.machine();
         // Every client needs the brokers' addresses, so only the details need a permission.
         if self.may_describe(Resource::Cluster) {
@@ -81,7 +81,7 @@ impl Session {
         if request.catch_up {
             cluster.refresh().await?;
         }
-        let live = cluster.live_brokers();
+        let live = cluster.running_brokers();
         let found =
             || async { cluster.view.topics(request.topics.clone()).await.map_err(view_failed) };
         let (mut topics, mut refresh_error) = (found().await?, None);

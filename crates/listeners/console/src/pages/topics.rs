@@ -32,7 +32,7 @@ pub(super) fn summary(session: &Session, topic: &TopicDescription) -> Value {
         "is_protected": is_on(topic, "deletion.protection"),
         "replicas": topic.partitions.first().map(|it| it.replicas.len()),
         "offline": count(|it| it.leader.is_none()),
-        "under_replicated": count(|it| it.alive_replicas.len() < it.replicas.len() || !it.out_of_sync_replicas.is_empty()),
+        "under_replicated": count(|it| it.under_replicated()),
         "records": activity.as_ref().map(|it| it.offsets()), "bytes": activity.as_ref().map(|it| it.log_bytes()),
         "produced": activity.as_ref().map(|it| it.produced_bytes), "fetched": activity.as_ref().map(|it| it.fetched_bytes),
     })
