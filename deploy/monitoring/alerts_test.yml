@@ -436,14 +436,14 @@ tests:
   - interval: 1m
     input_series:
       - series: 'tidelog_audit_events_lost_total{job="tidelog",instance="a:8071"}'
-        values: "0x4 7x25"
+        values: "0x19 7x25"
       - series: 'tidelog_audit_events_lost_total{job="tidelog",instance="b:8071"}'
-        values: "9x4 0x25"
+        values: "9x19 0x25"
     alert_rule_test:
-      - eval_time: 4m
+      - eval_time: 19m
         alertname: TidelogAuditEventsLost
         exp_alerts: []
-      - eval_time: 6m
+      - eval_time: 21m
         alertname: TidelogAuditEventsLost
         exp_alerts:
           - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
@@ -451,7 +451,7 @@ tests:
               summary: "Broker a:8071 could not write some events to the audit topic"
               act: "Save the log of the broker, which has the events."
               runbook: docs/runbook.md#audit-events-are-being-lost
-      - eval_time: 25m
+      - eval_time: 40m
         alertname: TidelogAuditEventsLost
         exp_alerts: []
 
@@ -622,6 +622,36 @@ tests:
               summary: "Broker a:8071 keeps reaching its limit on connections"
               act: "Run tidelog cluster health to see what to change."
               runbook: docs/runbook.md#a-broker-has-reached-a-limit
+
+  # A restarted pod has a new series, whose first value counts.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_damage_found_total{job="tidelog",instance="b:8071"}'
+        values: "_x10 1x90"
+      - series: 'tidelog_remote_damaged_reads_total{job="tidelog",instance="b:8071"}'
+        values: "_x10 1x90"
+    promql_expr_test:
+      - expr: count(ALERTS{alertname=~"TidelogDamageFound|TidelogObjectDamaged",alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: "{}", value: 2}]
+      - expr: ALERTS{alertname=~"TidelogDamageFound|TidelogObjectDamaged"}
+        eval_time: 80m
+        exp_samples: []
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_moves_stuck{job="tidelog",instance="a:8071"}'
+        values: "2x20 0x5"
+      - series: 'tidelog_partitions_full{job="tidelog",instance="a:8071"}'
+        values: "1x20 0x5"
+      - series: 'tidelog_storage_fault{job="tidelog",instance="a:8071",fault="hangs"}'
+        values: "1x20 0x5"
+    promql_expr_test:
+      - expr: count(ALERTS{alertname=~"TidelogMoveStuck|TidelogPartitionFull|TidelogStorageFailed",alertstate="firing"})
+        eval_time: 18m
+        exp_samples: [{labels: "{}", value: 3}]
+      - expr: ALERTS{alertname=~"TidelogMoveStuck|TidelogPartitionFull|TidelogStorageFailed"}
+        eval_time: 24m
+        exp_samples: []
 
   # Two healthy clusters differ in size and version. Only the sum of their failed logins is too high.
   - interval: 1m

@@ -237,7 +237,8 @@ monitoring:
 jobs:
   # How long the Job after an install or upgrade waits for all brokers.
   wait: 20m
-  # Whether that Job rebalances when a broker has less than half of its share of the replicas.
+  # Whether that Job rebalances at once when a broker has less than half of its share of the replicas.
+  # Otherwise the balancer does, if it is on, after five stable minutes.
   rebalance: true
   # Whether that Job also changes an existing user's password to the one in its Secret.
   updatePasswords: true

@@ -79,6 +79,22 @@ spec:
             summary: "{{ $value }} partitions are under-replicated"
             act: "Run tidelog cluster health to list the partitions and the dead brokers."
             runbook: docs/runbook.md#a-broker-is-slow
+        - alert: TidelogMoveStuck
+          expr: sum by (cluster, namespace, job) (tidelog_moves_stuck) > 0
+          for: 15m
+          labels: {severity: ticket}
+          annotations:
+            summary: "{{ $value }} copies of replicas are stuck"
+            act: "Run tidelog cluster rebalance --status to see each obstacle."
+            runbook: docs/runbook.md#a-move-is-stuck
+        - alert: TidelogPartitionFull
+          expr: sum by (cluster, namespace, job) (tidelog_partitions_full) > 0
+          for: 5m
+          labels: {severity: page}
+          annotations:
+            summary: "{{ $value }} partitions reject records, because they have reached partition.max.bytes"
+            act: "Run tidelog cluster health to list them. Raise the limit, or delete records."
+            runbook: docs/runbook.md#a-partition-is-full
         - alert: TidelogLeadersChange
           expr: changes(max by (cluster, namespace, job, topic, partition) (tidelog_partition_leader_epoch)[15m:30s]) > 5
           labels: {severity: ticket}
@@ -154,7 +170,12 @@ spec:
             act: "Run tidelog remote status to see the cause."
             runbook: docs/runbook.md#the-object-store-fails-or-all-disks-are-lost
         - alert: TidelogObjectDamaged
-          expr: sum by (cluster, namespace, job, instance) (increase(tidelog_remote_damaged_reads_total[15m])) > 0
+          expr: |
+            sum by (cluster, namespace, job, instance) (
+              increase(tidelog_remote_damaged_reads_total[15m]) > 0
+              or (tidelog_remote_damaged_reads_total > 0
+                unless tidelog_remote_damaged_reads_total offset 15m)
+            )
           labels: {severity: page}
           annotations:
             summary: "{{ $labels.instance }} cannot read records because an object is missing or corrupt"
@@ -219,7 +240,7 @@ spec:
             act: "Run tidelog queue describe {{ $labels.queue }} for the reason. Create the target, or make room in it."
             runbook: docs/runbook.md#a-queue-is-stuck-or-loses-records
         - alert: TidelogQueueRecordsDeleted
-          expr: increase(tidelog_queue_trimmed_records_total[15m]) > 0
+          expr: increase(tidelog_queue_trimmed_records_total[15m]) > 0 or (tidelog_queue_trimmed_records_total > 0 unless tidelog_queue_trimmed_records_total offset 15m)
           labels: {severity: page}
           annotations:
             summary: "Unfinished records of a queue were deleted on {{ $labels.instance }}"
@@ -235,14 +256,19 @@ spec:
             runbook: docs/runbook.md#a-queue-is-stuck-or-loses-records
         - alert: TidelogQueueRecordsDropped
           # Purges, seeks, duplicates and refusals are left out, because a client knows of them.
-          expr: sum by (cluster, namespace, job, instance, reason) (increase(tidelog_queue_dropped_records_total{reason=~"rejected|delivery_limit|expired|maxlen|unroutable"}[15m])) > 0
+          expr: |
+            sum by (cluster, namespace, job, instance, reason) (
+              increase(tidelog_queue_dropped_records_total{reason=~"rejected|delivery_limit|expired|maxlen|unroutable"}[15m]) > 0
+              or (tidelog_queue_dropped_records_total{reason=~"rejected|delivery_limit|expired|maxlen|unroutable"} > 0
+                unless tidelog_queue_dropped_records_total offset 15m)
+            )
           labels: {severity: ticket}
           annotations:
             summary: "A queue on {{ $labels.instance }} has dropped records without a dead letter: {{ $labels.reason }}"
             act: "Run tidelog cluster health for the queue's name. Add workers, raise its limit, or give it a dead-letter queue."
             runbook: docs/runbook.md#a-queue-is-stuck-or-loses-records
         - alert: TidelogQueueMessagesMissed
-          expr: increase(tidelog_queue_missed_messages_total[15m]) > 0
+          expr: increase(tidelog_queue_missed_messages_total[15m]) > 0 or (tidelog_queue_missed_messages_total > 0 unless tidelog_queue_missed_messages_total offset 15m)
           labels: {severity: ticket}
           annotations:
             summary: "{{ $labels.instance }} has not routed messages to a queue, because the route was suspended"
@@ -265,6 +291,14 @@ spec:
             summary: "The disk of broker {{ $labels.instance }} is nearly full, so the broker rejects records"
             act: "Enlarge the file system, or free space."
             runbook: docs/runbook.md#a-disk-is-full
+        - alert: TidelogStorageFailed
+          expr: tidelog_storage_fault == 1
+          for: 1m
+          labels: {severity: page}
+          annotations:
+            summary: "The storage of broker {{ $labels.instance }} has failed: {{ $labels.fault }}"
+            act: "Repair the disk. Otherwise the balancer rebuilds the replicas on other brokers."
+            runbook: docs/runbook.md#a-disk-hangs-or-has-no-inodes
         - alert: TidelogDiskFillsUp
           expr: predict_linear(tidelog_disk_free_bytes[6h], 24 * 3600) < tidelog_disk_free_min_bytes
           for: 30m
@@ -290,7 +324,7 @@ spec:
             act: "Run tidelog cluster health to list the partitions, and check the disk."
             runbook: docs/runbook.md#a-disk-is-corrupt
         - alert: TidelogDamageFound
-          expr: increase(tidelog_damage_found_total[1h]) > 0
+          expr: increase(tidelog_damage_found_total[1h]) > 0 or (tidelog_damage_found_total > 0 unless tidelog_damage_found_total offset 1h)
           labels: {severity: ticket}
           annotations:
             summary: "Corruption was detected on the disk of broker {{ $labels.instance }}"
@@ -343,7 +377,6 @@ spec:
             act: "Run tidelog cluster health to see what to change."
             runbook: docs/runbook.md#a-broker-has-reached-a-limit
         - alert: TidelogPanic
-          # The second term covers a panic before a broker's first scrape.
           expr: increase(tidelog_panics_total[15m]) > 0 or (tidelog_panics_total > 0 unless tidelog_panics_total offset 15m)
           labels: {severity: ticket}
           annotations:
@@ -388,7 +421,7 @@ spec:
     - name: tidelog-access
       rules:
         - alert: TidelogAuditEventsLost
-          expr: increase(tidelog_audit_events_lost_total[15m]) > 0
+          expr: increase(tidelog_audit_events_lost_total[15m]) > 0 or (tidelog_audit_events_lost_total > 0 unless tidelog_audit_events_lost_total offset 15m)
           labels: {severity: ticket}
           annotations:
             summary: "Broker {{ $labels.instance }} could not write some events to the audit topic"
