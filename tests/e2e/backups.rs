@@ -14,7 +14,7 @@ use tidelog_client::{
 };
 
 use crate::command::{Ended, run, run_with, tidelog};
-use crate::stage::{PARTITIONS, Stage, TOPIC, until};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, until, until_within};
 
 const FAILED: i32 = 1;
 const USAGE: i32 = 2;
@@ -414,7 +414,8 @@ async fn interrupted(
     let mut command = tidelog(&args);
     let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let child = command.spawn().unwrap();
-    until("some records are there", async || {
+    // The import checks the whole file before it creates the topic.
+    until_within(5 * WAIT_MAX, "some records are there", async || {
         let partitions = (0..PARTITIONS).map(|partition| (at(name, partition), OffsetAt::Latest));
         let listed = client.admin().list_offsets(partitions).await;
         listed.iter().any(|(_, listed)| listed.as_ref().is_ok_and(|end| end.offset > Offset(0)))
