@@ -8,6 +8,9 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
+/// openraft logs this if its handle is dropped, as when a stop cancels the opening of a replica.
+const HANDLE_DROPPED: &str = "failed to report metrics";
+
 /// A layer that disables those events.
 pub(super) struct ClosedReplicas;
 
@@ -19,7 +22,8 @@ impl<S: Subscriber> Layer<S> for ClosedReplicas {
         }
         let mut is_closed = false;
         event.record(&mut |_: &Field, value: &dyn fmt::Debug| {
-            is_closed |= format!("{value:?}").contains(REPLICA_CLOSED);
+            let text = format!("{value:?}");
+            is_closed |= text.contains(REPLICA_CLOSED) || text.contains(HANDLE_DROPPED);
         });
         !is_closed
     }
