@@ -57,7 +57,7 @@ impl Cluster {
         }
     }
 
-    /// The live brokers whose storage has a fault other than a lack of space.
+    /// The live brokers with a hung disk, no free inodes or a failed metadata replica.
     fn storage_failures(&self) -> BTreeMap<BrokerId, StorageFault> {
         let faults = self.node.storage_faults().into_iter().filter(|(_, fault)| fault.is_failure());
         faults.map(|(node, fault)| (node.broker, fault)).collect_tree()

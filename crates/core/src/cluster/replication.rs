@@ -18,7 +18,7 @@ pub(crate) struct Replication {
 }
 
 impl Replication {
-    /// A replica that is still being copied does not count, and neither does its absence.
+    /// Only voters count. A learner neither replaces a lost replica, nor causes under-replication if it fails.
     pub(crate) const fn is_under_replicated(&self) -> bool {
         self.in_sync.len() < self.factor
     }
@@ -61,7 +61,7 @@ impl Cluster {
     }
 }
 
-/// Whether the last known `leader` can still be in office while the `stopped` brokers are down.
+/// Whether the last known `leader` can still be the leader while the `stopped` brokers are down.
 pub(crate) fn can_lead(leader: BrokerId, partition: &Partition, stopped: &[BrokerId]) -> bool {
     !stopped.contains(&leader) && partition.has_majority(|node| !stopped.contains(&node.broker))
 }

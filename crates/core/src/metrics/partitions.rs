@@ -42,7 +42,7 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         out += u64::from(is_out);
         let stored = machine.partition(replica.group);
         let replication = |stored| cluster.replication(&machine, &live, replica.group, stored);
-        // No leader tells a learner or a removed replica anything while it cannot reach it.
+        // Only voters count: a learner or a removed replica may not know the leader of a healthy partition.
         let voted = stored.filter(|stored| stored.voters.contains(&cluster.me));
         leaderless +=
             u64::from(voted.is_some_and(|stored| match now.filter(|_| !is_out && !is_hung) {

@@ -52,7 +52,7 @@ use crate::{Machine, MoveReason, PlannedMove, REPLICATION_FACTOR_DEFAULT_MAX};
 pub struct Facts {
     /// The running brokers.
     pub live: BTreeSet<BrokerId>,
-    /// The live brokers whose storage has a fault other than a lack of space.
+    /// The live brokers with a hung disk, no free inodes or a failed metadata replica.
     pub failed: BTreeSet<BrokerId>,
     /// The live brokers that can take a replica if their disk has room.
     pub takers: BTreeSet<BrokerId>,

@@ -11,7 +11,7 @@ use super::truth::STABLE_FOR;
 use super::{CAPPED, CAPPED_BYTES, World};
 use crate::workload::now;
 
-/// The counter of the times that the real state was checked.
+/// The name of the counter of progress checks.
 pub(super) const CHECKS: &str = "checks of the real state";
 
 /// The time limit from the last fault or remedy. It allows for `replicas.rebuild_after` on two
@@ -56,7 +56,8 @@ impl World {
         Ok(())
     }
 
-    /// Waits until no partition has a problem, except that the capped one `is_full`.
+    /// Waits until no partition is offline or under-replicated. With `is_full`, the size-limited
+    /// partition must be full, and otherwise none may be.
     pub(super) async fn wait_until_healed(&self, is_full: bool) {
         let (deadline, mut healed_at) = (now() + HEALS_WITHIN, now());
         while now() < healed_at + STAYS_FOR {

@@ -49,7 +49,7 @@ pub(super) enum Limit {
 pub(super) struct Scenario {
     pub(super) spares: u32,
     pub(super) partitions: u32,
-    /// The fault of a broker that hosts all partitions.
+    /// Which of the initial brokers fails, and how. Each has a replica of every partition.
     pub(super) host: Option<(u32, Breakage)>,
     /// The fault of the first broker that receives a rebuilt replica.
     pub(super) receiver: Option<Breakage>,

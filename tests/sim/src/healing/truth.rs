@@ -22,7 +22,8 @@ use crate::workload::now;
 /// How long the real state must be the same. A follower counts as lagging after 10 s.
 pub(super) const STABLE_FOR: Duration = Duration::from_secs(15);
 
-/// A report may also be this far ahead of the real state, which needs acks to show a change.
+/// A mismatch counts only if the real state stays the same for this long afterwards. The simulator
+/// derives that state from acks, so a broker can notice a change first.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);

@@ -21,7 +21,7 @@ pub(crate) enum ClientName {
         host: Option<IpAddr>,
         id: String,
     },
-    /// Many anonymous clients, whose ids probably differ only in a part that each connection draws anew.
+    /// Many anonymous clients with ids of one length, which probably differ only in a random part.
     Family {
         host: Option<IpAddr>,
         length: usize,

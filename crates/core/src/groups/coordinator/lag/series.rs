@@ -24,7 +24,8 @@ pub(super) struct Position {
     pub(super) joined: Option<Offset>,
 }
 
-/// The values of [`Position::joined`] in the last round. A running group is measured in every round.
+/// For each assigned partition without a commit, the log end offset when it was first measured.
+/// Its lag counts from that offset.
 #[derive(Default)]
 pub(super) struct Joins(BTreeMap<(GroupName, RaftGroupId), Offset>);
 
