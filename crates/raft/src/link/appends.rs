@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures_util::stream::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
+use tidelog_proto::v1::RaftResponse;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
-use tidelog_proto::v1::{self, RaftResponse};
 use tidelog_types::{LogPosition, RaftGroupId, Term};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -62,6 +62,14 @@ pub(super) struct Appends<'s, S> {
     backlog: Option<AppendEntriesRequest<TypeConfig>>,
     /// Whether the request of [`Self::check_replica`] awaits its response. No entries are sent until then.
     is_checking_replica: bool,
+    /// The last entry of the stream's first request, if that request is sent in chunks.
+    ///
+    /// That request may be openraft's probe for the follower's position. openraft ends a probe at its
+    /// first ack, and would resend the later chunks. So it sees no ack below this entry.
+    first_request_end: Option<LogPosition>,
+    /// The last ack that openraft has not seen. If the stream fails, openraft gets that ack first, and
+    /// the failure waits here.
+    withheld: Option<Result<AppendResult<TypeConfig>, RpcError>>,
     response_timeout: Duration,
     /// The position of the last entry that was sent. After a request without entries, this is that
     /// request's `prevLogIndex` and `prevLogTerm`.
@@ -97,6 +105,8 @@ where
             outstanding: VecDeque::new(),
             backlog: None,
             is_checking_replica: false,
+            first_request_end: None,
+            withheld: None,
             response_timeout: response_timeout.max(TIMEOUT_MIN),
             sent: None,
             sent_at: Instant::now(),
@@ -114,13 +124,18 @@ where
     /// request is outstanding.
     pub(super) async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         if self.failed {
-            return None;
+            return self.withheld.take();
         }
         let result = self.step().await.transpose()?;
         // Later requests build on a rejected one, so their responses are useless.
         self.failed = !matches!(result, Ok(Ok(_)));
+        let ack = self.withheld.take();
         if self.failed {
             self.link.record_failure();
+            if ack.is_some() {
+                self.withheld = Some(result);
+                return ack;
+            }
         }
         Some(result)
     }
@@ -177,19 +192,9 @@ where
             tokio::select! {
                 biased;
                 response = response_arrives => {
-                    let response = response?;
-                    self.record_response();
-                    let is_success = matches!(response.body, Some(ResponseBody::Append(_)));
-                    // Hide a successful check from openraft. It would reset its retry backoff, although
-                    // a follower with a full disk passes the check and then rejects the entries.
-                    if std::mem::take(&mut self.is_checking_replica) && is_success {
-                        continue;
+                    if let Some(response) = self.receive(response?) {
+                        return result(response).map(Some);
                     }
-                    if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last), has_readers })) = &response.body {
-                        self.has_readers = *has_readers;
-                        link.record_ack(wire::position_in(*last));
-                    }
-                    return result(response).map(Some);
                 }
                 request = next_request => match request {
                     Next::Request(request) => self.take(request).await?,
@@ -207,6 +212,28 @@ where
                 }
             }
         }
+    }
+
+    /// Returns the response, unless it is hidden from openraft.
+    fn receive(&mut self, response: RaftResponse) -> Option<RaftResponse> {
+        self.record_response();
+        let was_check = std::mem::take(&mut self.is_checking_replica);
+        let Some(ResponseBody::Append(success)) = &response.body else { return Some(response) };
+        // openraft would reset its retry backoff, although a follower with a full disk passes the check
+        // and then rejects the entries.
+        if was_check {
+            return None;
+        }
+        let last = success.last.map(wire::position_in);
+        if let Some(last) = last {
+            self.has_readers = success.has_readers;
+            self.link.record_ack(last);
+        }
+        if last < self.first_request_end {
+            self.withheld = Some(result(response));
+            return None;
+        }
+        Some(response)
     }
 
     fn record_response(&mut self) {
@@ -249,6 +276,7 @@ where
             return self.send(request, Urgency::CatchUp).await;
         }
         if self.sent.is_none() {
+            self.first_request_end = last;
             self.check_replica(&request).await?;
         }
         self.backlog = Some(request);
@@ -267,7 +295,7 @@ where
         self.send(AppendEntriesRequest { entries: Vec::new(), ..*request }, Urgency::Live).await
     }
 
-    /// Sends the first entries of the backlog. openraft takes each response as progress.
+    /// Sends the first entries of the backlog.
     async fn send_chunk(&mut self) -> Result<(), RpcError> {
         let mut request = self.backlog.take().expect("only a backlog waits for the window");
         let mut room = self.stream()?.session().window.chunk_bytes();
