@@ -85,6 +85,17 @@ impl Log {
             .sum()
     }
 
+    /// The lowest offset after `start` that [`Log::offset_keeping`] can return, or else the end of the
+    /// log. Does no I/O.
+    #[must_use]
+    pub fn indexed_after(&self, start: Offset) -> Offset {
+        let state = self.state();
+        let later = state.segments.partition_point(|segment| segment.base_offset() <= start);
+        let mut candidates = state.segments.iter().skip(later.saturating_sub(1));
+        let indexed = candidates.find_map(|segment| segment.indexed_after(start));
+        indexed.unwrap_or(state.written.next_offset)
+    }
+
     /// The highest indexed offset from which the records take at least `bytes`. Unlike
     /// [`Log::retention`], it can lie within a segment. Blocks.
     ///

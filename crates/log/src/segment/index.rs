@@ -87,6 +87,11 @@ impl Index {
         self.last_where(|point| point.offset <= offset)
     }
 
+    /// Returns the first indexed entry whose records all lie beyond `offset`.
+    pub(crate) fn after_offset(&self, offset: Offset) -> Option<Point> {
+        self.points.get(self.points.partition_point(|point| point.offset <= offset)).copied()
+    }
+
     /// Returns the last indexed entry that starts at or before the byte `position`.
     pub(crate) fn by_position(&self, position: u64) -> Option<Point> {
         self.last_where(|point| point.position <= position)
@@ -123,8 +128,7 @@ impl Index {
 
     /// The indexed entry from which to scan for `offset`, and the byte position of the next one.
     pub(crate) fn interval_of(&self, offset: Offset) -> Option<(Point, Option<u64>)> {
-        let next = self.points.partition_point(|point| point.offset <= offset);
-        Some((self.points[next.checked_sub(1)?], self.points.get(next).map(|next| next.position)))
+        Some((self.by_offset(offset)?, self.after_offset(offset).map(|next| next.position)))
     }
 
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<Point> {

@@ -226,6 +226,15 @@ impl Segment {
         }
     }
 
+    /// The first indexed offset after `offset`, if this segment has one. Does no I/O: without a loaded
+    /// index, it assumes that every record is indexed.
+    pub(crate) fn indexed_after(&self, offset: Offset) -> Option<Offset> {
+        match &*lock(&self.index) {
+            Some(index) => index.after_offset(offset).map(|point| point.offset),
+            None => Some(Offset(offset.0 + 1).max(self.base_offset())),
+        }
+    }
+
     /// Replaces the in-memory index.
     pub(crate) fn set_index(&self, index: Index) {
         *lock(&self.index) = Some(index);

@@ -281,9 +281,15 @@ impl Partition {
     /// Returns [`PartitionConfig::bytes_max`] if the retained records have reached it.
     #[must_use]
     pub fn reached_size_limit(&self) -> Option<u64> {
-        let bytes_max = self.config.locked().bytes_max?;
-        let log_start = self.progress.borrow().log_start;
-        (self.replica.log.bytes_from(log_start) >= bytes_max).then_some(bytes_max)
+        let (config, log) = (self.config(), &self.replica.log);
+        let bytes_max = config.bytes_max?;
+        let mut start = self.progress.borrow().log_start;
+        // Retention keeps at least its size, and cuts only at indexed offsets. The records that it
+        // keeps because of this rounding must not count, or the partition could stay full for ever.
+        if config.retention_bytes.is_some_and(|retained| retained <= bytes_max) {
+            start = log.indexed_after(start);
+        }
+        (log.bytes_from(start) >= bytes_max).then_some(bytes_max)
     }
 
     /// Applies a change of the topic's configuration.
