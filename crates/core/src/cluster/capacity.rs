@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tidelog_raft::StorageFault;
 
 use tidelog_metadata::plan::{Facts, Mark};
-use tidelog_metadata::{Broker, Machine, REPLICATION_FACTOR_DEFAULT_MAX};
+use tidelog_metadata::{Broker, Machine, Partition, REPLICATION_FACTOR_DEFAULT_MAX};
 use tidelog_proto::v1::{DescribeReplicasRequest, DescribeReplicasResponse, HostedReplica};
+use tidelog_raft::StorageFault;
 use tidelog_types::{BrokerId, CollectTree, DiskUsage, PartitionId, RaftGroupId, Tree};
 
 use super::Cluster;
@@ -15,11 +15,14 @@ use super::Cluster;
 /// How long another broker may take to list its replicas. After that, their peers' sizes must do.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The facts for a plan, and the new replicas that wait for disk space.
+/// The facts for a plan, and the replicas that make no progress.
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub(crate) facts: Facts,
+    /// The new replicas that wait for disk space.
     pub(crate) waiting: BTreeSet<(RaftGroupId, BrokerId)>,
+    /// The new replicas that are out of service.
+    pub(crate) failed_copies: BTreeSet<(RaftGroupId, BrokerId)>,
     /// The voters that are out of service.
     pub(crate) out_of_service: BTreeSet<(RaftGroupId, BrokerId)>,
     pub(crate) failures: BTreeMap<BrokerId, StorageFault>,
@@ -58,7 +61,7 @@ impl Cluster {
     }
 
     /// The live brokers with a hung disk, no free inodes or a failed metadata replica.
-    fn storage_failures(&self) -> BTreeMap<BrokerId, StorageFault> {
+    pub(crate) fn storage_failures(&self) -> BTreeMap<BrokerId, StorageFault> {
         let faults = self.node.storage_faults().into_iter().filter(|(_, fault)| fault.is_failure());
         faults.map(|(node, fault)| (node.broker, fault)).collect_tree()
     }
@@ -72,6 +75,7 @@ impl Cluster {
         let mut survey = Survey {
             facts: self.local_facts(&machine),
             waiting: BTreeSet::new(),
+            failed_copies: BTreeSet::new(),
             out_of_service: BTreeSet::new(),
             failures: self.storage_failures(),
             machine,
@@ -137,25 +141,21 @@ impl Survey {
     /// Whether a partition may be larger than reported. A majority of its voters includes one with all
     /// committed records. A partition without a live majority cannot grow, and is never copied.
     pub(crate) fn is_size_in_doubt(&self, group: RaftGroupId) -> bool {
-        let reports = self.reports.get(&group).copied().unwrap_or_default();
-        self.machine.partition(group).is_none_or(|partition| {
-            reports * 2 <= partition.voters.len()
-                && partition.has_majority(|node| self.facts.live.contains(&node.broker))
-        })
+        let may_grow = |partition: &Partition| {
+            partition.has_majority(|node| self.facts.live.contains(&node.broker))
+        };
+        !self.is_size_known(group) && self.machine.partition(group).is_none_or(may_grow)
     }
 
-    /// The sizes that a majority of the voters has reported.
     pub(crate) fn known_sizes(&self) -> BTreeMap<RaftGroupId, u64> {
-        let is_known = |(group, reports): &(&RaftGroupId, &usize)| {
-            self.machine
-                .partition(**group)
-                .is_some_and(|partition| **reports * 2 > partition.voters.len())
-        };
-        self.reports
-            .iter()
-            .filter(is_known)
-            .map(|(group, _)| (*group, self.facts.bytes[group]))
-            .collect_tree()
+        let known = self.facts.bytes.iter().filter(|(group, _)| self.is_size_known(**group));
+        known.map(|(group, bytes)| (*group, *bytes)).collect_tree()
+    }
+
+    /// Whether a majority of the voters has reported the size.
+    fn is_size_known(&self, group: RaftGroupId) -> bool {
+        let reports = self.reports.get(&group).copied().unwrap_or_default();
+        self.machine.partition(group).is_some_and(|partition| reports * 2 > partition.voters.len())
     }
 
     fn add(&mut self, id: BrokerId, replica: &HostedReplica) {
@@ -171,6 +171,7 @@ impl Survey {
         if machine.arriving(partition).any(|new| new == id) {
             self.facts.copied.insert((group, id), replica.log_bytes.max(replica.copy_bytes));
             self.waiting.extend(replica.waits_for_space.then_some((group, id)));
+            self.failed_copies.extend(replica.out_of_service.then_some((group, id)));
         }
     }
 }

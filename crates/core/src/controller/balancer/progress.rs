@@ -53,6 +53,7 @@ pub(super) enum Hindrance {
     Down,
     NoSpace,
     Storage(StorageFault),
+    OutOfService,
     NoQuorum,
     Stalled,
     NotGaining,
@@ -114,8 +115,10 @@ fn hindrance(survey: &Survey, partition: &Partition, (group, id): Target) -> Opt
         Some(Hindrance::NoQuorum)
     } else if let Some(fault) = survey.failures.get(&id) {
         Some(Hindrance::Storage(*fault))
+    } else if is_full || survey.waiting.contains(&(group, id)) {
+        Some(Hindrance::NoSpace)
     } else {
-        (is_full || survey.waiting.contains(&(group, id))).then_some(Hindrance::NoSpace)
+        survey.failed_copies.contains(&(group, id)).then_some(Hindrance::OutOfService)
     }
 }
 
@@ -142,7 +145,9 @@ impl Transfer {
         stalled_after: Duration,
     ) {
         let now = Instant::now();
-        if hindrance.is_some() || copied.is_some_and(|copied| copied != self.copied) {
+        // A replica can fail again after every reopening, which must not restart the timer.
+        let is_excused = hindrance.is_some_and(|cause| cause != Hindrance::OutOfService);
+        if is_excused || copied.is_some_and(|copied| copied != self.copied) {
             self.received_at = now;
         }
         (self.bytes, self.copied) = (bytes, copied.unwrap_or(self.copied));
@@ -158,8 +163,9 @@ impl Transfer {
         }
         let is_behind = now - self.least_remaining.1 >= GAINS_WITHIN;
         let is_stalled = now - self.received_at >= stalled_after;
-        let hindrance = hindrance
-            .or(is_stalled.then_some(Hindrance::Stalled))
+        let hindrance = is_stalled
+            .then_some(Hindrance::Stalled)
+            .or(hindrance)
             .or(is_behind.then_some(Hindrance::NotGaining));
         if hindrance != self.hindrance.map(|(known, _)| known) {
             self.hindrance = hindrance.map(|hindrance| (hindrance, now));
@@ -172,8 +178,9 @@ impl Transfer {
         let patience = match hindrance {
             // Longer than a restart.
             Hindrance::Down => 60,
-            Hindrance::Storage(_) | Hindrance::Stalled if canary!(StalledCopyKept) => return false,
-            Hindrance::NoSpace | Hindrance::Storage(_) | Hindrance::Stalled => 10,
+            Hindrance::NoSpace => 10,
+            _ if canary!(StalledCopyKept) => return false,
+            Hindrance::Storage(_) | Hindrance::OutOfService | Hindrance::Stalled => 10,
             Hindrance::NotGaining if !is_necessary => 600,
             Hindrance::NotGaining | Hindrance::NoQuorum => return false,
         };
@@ -215,6 +222,23 @@ mod tests {
             }
             transfer.advance(10, Some(6), None, STALLED_AFTER);
             assert!(transfer.hindrance.is_none());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_fails_blocks_its_copy_even_if_it_is_reopened() {
+        for (reopened_every, blocked_after) in [(1_000, 10), (5, 40)] {
+            let mut transfer = Transfer::new(Some(5));
+            for second in 0..100 {
+                let is_open = (second + 1) % reopened_every == 0;
+                let hindrance = (!is_open).then_some(Hindrance::OutOfService);
+                transfer.advance(10, Some(5), hindrance, STALLED_AFTER);
+                if second <= blocked_after {
+                    assert_eq!(transfer.is_blocked(true), second == blocked_after, "{second}");
+                }
+                advance(Duration::from_secs(1)).await;
+            }
+            assert!(transfer.is_blocked(true));
         }
     }
 

@@ -67,6 +67,7 @@ fn describe(hindrance: Hindrance) -> String {
         Hindrance::Stalled => {
             "the broker receives nothing; check its log and its link to the leader"
         }
+        Hindrance::OutOfService => "the new replica is out of service; check the broker's log",
         Hindrance::Down => "the broker is down",
         Hindrance::NoSpace => "the broker lacks disk space",
         Hindrance::NoQuorum => "the partition has no quorum",
