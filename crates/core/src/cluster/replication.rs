@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 
 use tidelog_metadata::{Machine, Partition};
+use tidelog_raft::{DiskSpace, Role};
 use tidelog_types::{BrokerId, RaftGroupId, canary};
 
 use super::Cluster;
+use super::hosted::Replica;
 
 #[derive(Debug, Default)]
 pub(crate) struct Replication {
@@ -50,6 +52,32 @@ impl Cluster {
             replication.in_sync.extend(machine.arriving(partition));
         }
         replication
+    }
+
+    /// Whether this broker's `replica` shows that its partition has no working leader.
+    pub(crate) fn lacks_leader(
+        &self,
+        machine: &Machine,
+        live: &BTreeSet<BrokerId>,
+        stopped: &[BrokerId],
+        replica: &Replica,
+    ) -> bool {
+        // Only voters count: a learner or a removed replica may not know the leader of a healthy partition.
+        let voted =
+            machine.partition(replica.group).filter(|stored| stored.voters.contains(&self.me));
+        let Some(partition) = voted else { return false };
+        let is_following = !replica.is_out_of_service() && self.node.space() != DiskSpace::Hangs;
+        match replica.leadership().filter(|_| is_following) {
+            // A leader that loses its quorum does not step down, but it stops serving.
+            Some(now) if now.role == Role::Leader => !replica.is_writable(),
+            // A follower that cannot reach a quorum starts no new term, so it still names its old leader.
+            Some(now) => !now.leader.is_some_and(|node| can_lead(node.broker, partition, stopped)),
+            // This replica follows no leader, but the others may.
+            None => {
+                let others = self.replication(machine, live, replica.group, partition).in_sync;
+                !partition.has_majority(|node| *node != self.me && others.contains(&node.broker))
+            }
+        }
     }
 
     /// The brokers that are known to be down. Unlike the absence from [`Cluster::running_brokers`], this

@@ -1,7 +1,6 @@
 //! Metrics of the hosted replicas: totals, and per-partition values up to a limit.
 
-use crate::cluster::replication::can_lead;
-use tidelog_raft::{DiskSpace, Progress, Role};
+use tidelog_raft::{Progress, Role};
 use tidelog_types::Term;
 
 use super::catalogue as m;
@@ -28,7 +27,6 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
     let replicas = cluster.hosted.all();
     let (machine, live) = (cluster.machine(), cluster.running_brokers());
     let stopped = cluster.stopped_brokers(&live);
-    let is_hung = cluster.node.space() == DiskSpace::Hangs;
     let mut full = 0;
     let (mut led, mut out, mut leaderless, mut under, mut bytes) = (0, 0, 0, 0, 0);
     let (mut rows, mut unshown) = (Vec::new(), 0);
@@ -38,27 +36,10 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         }
         let now = replica.leadership();
         let serves = now.filter(|now| now.role == Role::Leader && now.ready);
-        let is_out = replica.is_out_of_service();
-        out += u64::from(is_out);
+        out += u64::from(replica.is_out_of_service());
         let stored = machine.partition(replica.group);
         let replication = |stored| cluster.replication(&machine, &live, replica.group, stored);
-        // Only voters count: a learner or a removed replica may not know the leader of a healthy partition.
-        let voted = stored.filter(|stored| stored.voters.contains(&cluster.me));
-        leaderless +=
-            u64::from(voted.is_some_and(|stored| match now.filter(|_| !is_out && !is_hung) {
-                // A leader that loses its quorum does not step down, but it stops serving.
-                Some(now) if now.role == Role::Leader => !replica.is_writable(),
-                // A follower that cannot reach a quorum starts no new term, so it still names its old leader.
-                Some(now) => {
-                    !now.leader.is_some_and(|leader| can_lead(leader.broker, stored, &stopped))
-                }
-                // This replica follows no leader, but the others may.
-                None => {
-                    let others = replication(stored).in_sync;
-                    !stored
-                        .has_majority(|node| *node != cluster.me && others.contains(&node.broker))
-                }
-            }));
+        leaderless += u64::from(cluster.lacks_leader(&machine, &live, &stopped, replica));
         let log_bytes = replica.log_bytes();
         bytes += log_bytes;
         if serves.is_some() {

@@ -1,6 +1,5 @@
 //! `ClusterHealth`: the health of the cluster as this broker sees it.
 
-use super::health_summary::{summarize_faults, summarize_links, summarize_waits};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -12,7 +11,9 @@ use tidelog_types::{CollectTree, NodeId, PartitionId, RaftGroupId, plural};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use super::health_summary::{summarize_faults, summarize_links, summarize_waits};
 use super::raise;
+use super::remote_health::ask_sound_broker;
 use super::replacement::with_replacements;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, Phase};
@@ -71,19 +72,32 @@ impl Session {
                 unavailable(format!("broker {broker_id} is waiting for {reason}"))
             }
             Phase::Running(cluster) => {
-                let mut problems = self.find_problems(&cluster).await;
+                let mut health = self.assess(&cluster).await;
                 if self.may_forward() {
                     let routes = self.core.features.route_warnings(&self.core, &cluster);
-                    problems.queue_warnings.extend(routes.await);
+                    health.queue_warnings.extend(routes.await);
                 }
-                let health = with_tls_problems(health_of(&cluster, problems).await, &self.core.tls);
-                let health = with_replacements(&self.core, &cluster, health);
+                let health = ClusterHealthResponse { broker_id, ..health };
+                let health = with_tls_problems(health, &self.core.tls);
                 let warnings = self.core.security_warnings();
                 let feature_level = cluster.machine().feature_level().0;
                 let health = self.with_outages(&cluster, health).await;
                 ClusterHealthResponse { warnings, feature_level, ..health }
             }
         })
+    }
+
+    /// A broker whose storage has failed applies no more metadata, so it would compare the replicas with
+    /// an outdated assignment. It reports another broker's result, if there is one.
+    async fn assess(&self, cluster: &Cluster) -> ClusterHealthResponse {
+        if self.may_forward()
+            && cluster.storage_failures().contains_key(&cluster.me.broker)
+            && let Some(health) = ask_sound_broker(cluster).await
+        {
+            return health;
+        }
+        let health = health_of(cluster, self.find_problems(cluster).await).await;
+        with_replacements(&self.core, cluster, health)
     }
 
     async fn find_problems(&self, cluster: &Cluster) -> Problems {
@@ -93,10 +107,6 @@ impl Session {
             offline: partitions.chain([RaftGroupId::METADATA]).collect_tree(),
             ..Problems::default()
         };
-        // Another broker forwards this call only to learn about rebuilds, and cannot wait long.
-        if !self.may_forward() {
-            return all.without_writable(cluster, &Availability::local(&self.core, cluster).await);
-        }
         let problems =
             all.without_writable(cluster, &Availability::survey(&self.core, cluster).await);
         if problems.offline.is_empty() {
@@ -228,7 +238,6 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
             summarize_waits(&problems.awaited),
             if controller.is_none() { "; the metadata Raft group has no leader" } else { "" }
         ),
-        broker_id: cluster.me.broker.0,
         controller_id: controller.map(|node| node.broker.0),
         dead_broker_ids: dead,
         partitions,

@@ -13,6 +13,7 @@ pub(crate) mod placement;
 pub(crate) mod raise;
 pub(crate) mod rebalance;
 mod recover;
+mod remote_health;
 pub(crate) mod replacement;
 mod replication_factor;
 mod settings;

@@ -8,18 +8,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tidelog_metadata::plan::{Facts, RebuildForecast, forecast};
-use tidelog_proto::v1::{ClusterHealthRequest, ClusterHealthResponse, DeadBroker, RebuiltOn};
+use tidelog_proto::v1::{ClusterHealthResponse, DeadBroker, RebuiltOn};
 use tidelog_types::{BrokerId, CollectTree};
-use tracing::debug;
 
+use super::remote_health::ask_broker;
 use crate::Session;
 use crate::cluster::Cluster;
 use crate::cluster::down_brokers::DownBrokers;
 use crate::controller::balancer::Policy;
-
-/// How long to wait for the controller's response. It is short because health checks must also work
-/// when the cluster has no controller.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Session {
     /// Adds to `health`, for each dead broker, the status of rebuilding its replicas on other
@@ -37,8 +33,8 @@ impl Session {
         let (reported, rebuild_after_ms) = if let Some(down) = down {
             let policy = Policy::new(&cluster.machine(), &self.core.config);
             (outages(cluster, &dead, &down, &policy), Some(policy.rebuild_after.as_millis() as u64))
-        } else if self.may_forward() {
-            let reported = ask_controller(cluster).await.unwrap_or_default();
+        } else if let Some(controller) = health.controller_id.filter(|_| self.may_forward()) {
+            let reported = ask_broker(cluster, BrokerId(controller)).await.unwrap_or_default();
             (reported.dead_brokers, reported.rebuild_after_ms)
         } else {
             Default::default()
@@ -51,16 +47,6 @@ impl Session {
         health.rebuild_after_ms = rebuild_after_ms;
         health
     }
-}
-
-/// Asks the controller for its health report. Returns `None` if it is unreachable.
-async fn ask_controller(cluster: &Cluster) -> Option<ClusterHealthResponse> {
-    let leader = cluster.controller().filter(|leader| *leader != cluster.me)?;
-    let health = cluster.forward(leader.broker, &ClusterHealthRequest {}, RESPONSE_TIMEOUT).await;
-    if let Err(err) = &health {
-        debug!(node = %leader, %err, "cannot ask the controller when dead brokers' replicas will be rebuilt");
-    }
-    health.ok()
 }
 
 fn outages(

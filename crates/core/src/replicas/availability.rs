@@ -54,16 +54,10 @@ pub(crate) struct Availability {
 }
 
 impl Availability {
-    /// Collects this broker's report alone.
-    pub(crate) async fn local(core: &Core, cluster: &Cluster) -> Self {
-        let mut availability = Self { unknown: cluster.running_brokers(), ..Self::default() };
-        availability.add(cluster.me.broker, report(core, cluster).await);
-        availability
-    }
-
     /// Collects the reports of all live brokers.
     pub(crate) async fn survey(core: &Core, cluster: &Cluster) -> Self {
-        let mut availability = Self::local(core, cluster).await;
+        let mut availability = Self { unknown: cluster.running_brokers(), ..Self::default() };
+        availability.add(cluster.me.broker, report(core, cluster).await);
         let replies = cluster.ask_all(
             &availability.unknown & &cluster.live_brokers(),
             &ReportAvailabilityRequest {},
