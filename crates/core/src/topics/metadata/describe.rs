@@ -107,6 +107,12 @@ pub(super) fn complete_topic(
             partition.under_replicated = Some(replication.is_under_replicated());
             partition.out_of_sync_replicas =
                 replication.out_of_sync.iter().map(|broker| broker.0).collect();
+            // A move is complete although a broker that is down has yet to delete its released replica.
+            let deletes_later = |id: BrokerId| {
+                stopped.contains(&id)
+                    && stored.leaving.iter().any(|old| old.node.broker == id && old.released)
+            };
+            partition.leaving_replicas.retain(|id| !deletes_later(BrokerId(*id)));
             partition.last_leader =
                 partition.leader.take_if(|hint| !can_lead(hint.broker(), stored, &stopped));
         }
