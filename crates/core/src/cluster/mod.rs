@@ -10,15 +10,15 @@
 //! | `forward`, `connections` | send one request to another broker |
 //! | `survey` | sends one request to all brokers |
 //! | `capacity` | finds the brokers with room for replicas |
-//! | `connectivity`, `down_brokers` | track the brokers that are down |
+//! | `connectivity`, `lasting` | track the brokers that are down, and for how long |
 
 pub(crate) mod balancer_report;
 pub(crate) mod capacity;
 pub mod connections;
 pub(crate) mod connectivity;
-pub(crate) mod down_brokers;
 pub mod forward;
 pub mod hosted;
+pub(crate) mod lasting;
 pub(crate) mod log_names;
 pub(crate) mod opening;
 pub(crate) mod producer_ids;
@@ -47,8 +47,8 @@ use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
 use self::connections::Peers;
-use self::down_brokers::DownBrokers;
 use self::hosted::{Hosted, Replica, ReplicaState, can_serve};
+use self::lasting::DownBrokers;
 use self::producer_ids::ProducerIds;
 pub use self::propose::rejected;
 pub(crate) use self::propose::unexpected;

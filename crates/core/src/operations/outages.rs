@@ -14,7 +14,7 @@ use tidelog_types::{BrokerId, CollectTree};
 use super::remote_health::ask_broker;
 use crate::Session;
 use crate::cluster::Cluster;
-use crate::cluster::down_brokers::DownBrokers;
+use crate::cluster::lasting::DownBrokers;
 use crate::controller::balancer::Policy;
 
 impl Session {
@@ -60,7 +60,7 @@ fn outages(
     let (lost, bytes) = (dead.clone(), bytes.unwrap_or_default());
     let outlooks = forecast(&machine, &Facts { lost, bytes, ..cluster.local_facts(&machine) });
     let one = |(id, outlook): (BrokerId, RebuildForecast)| {
-        let gone = down.down_for(id);
+        let gone = down.faulty_for(id);
         let draining = machine.broker(id).is_some_and(|broker| broker.is_draining);
         let left = gone.filter(|_| policy.rebuilds(&machine, down, id));
         let left = left.map(|gone| policy.rebuild_after.saturating_sub(gone));

@@ -9,7 +9,6 @@
 //! continues a relief only above the high mark.
 
 mod growth;
-mod lasting;
 mod policy;
 mod progress;
 mod report;
@@ -30,12 +29,12 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use self::growth::Growth;
-use self::lasting::Lasting;
 pub(crate) use self::policy::Policy;
 use self::progress::Progress;
 pub(crate) use self::report::{describe_shortfall, mode_warning};
 use crate::Core;
 use crate::cluster::balancer_report::Report;
+use crate::cluster::lasting::Lasting;
 use crate::cluster::{Cluster, unexpected};
 use crate::request::task_failed;
 
@@ -165,10 +164,11 @@ impl Balancer {
     fn observe(&mut self, core: &Core, cluster: &Cluster, policy: &Policy) -> Situation {
         let machine = cluster.machine();
         let Facts { live, failed, takers, disks, .. } = cluster.local_facts(&machine);
-        let mut lost = self.failed.update(&failed, policy.rebuild_after);
+        self.failed.update(failed.iter().copied());
+        let mut lost = policy.given_up(&self.failed);
         cluster.down_brokers.send_modify(|down| {
-            let down = down.get_or_insert_default();
-            down.update(&machine, &live);
+            let down = down.get_or_insert_with(Lasting::new);
+            down.update(machine.brokers().map(|broker| broker.id).filter(|id| !live.contains(id)));
             lost.extend(policy.lost(&machine, down));
         });
         let since = self.stable_since;
@@ -235,7 +235,8 @@ impl Balancer {
         let sizes = survey.known_sizes();
         let facts = &mut survey.facts;
         facts.lost = &lost - &(&facts.live - &facts.failed);
-        facts.broken = self.broken.update(&survey.out_of_service, policy.rebuild_after);
+        self.broken.update(survey.out_of_service.iter().copied());
+        facts.broken = policy.given_up(&self.broken);
         facts.written_off = written_off;
         facts.relieving.clone_from(&self.relieving);
         facts.takers.retain(|id| survey.respondents.contains(id));

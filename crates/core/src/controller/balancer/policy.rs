@@ -7,7 +7,7 @@ use tidelog_metadata::plan::Goals;
 use tidelog_metadata::{BalancerMode, Broker, ClusterSetting, Machine};
 use tidelog_types::BrokerId;
 
-use crate::cluster::down_brokers::DownBrokers;
+use crate::cluster::lasting::{DownBrokers, Lasting};
 use crate::config::Config;
 
 /// The settings that are in effect on this broker.
@@ -69,12 +69,20 @@ impl Policy {
         lost
     }
 
+    /// The running brokers or replicas whose fault has lasted long enough for a rebuild.
+    pub(super) fn given_up<K: Copy + Ord>(&self, faults: &Lasting<K>) -> BTreeSet<K> {
+        match self.rebuild_after.is_zero() {
+            true => BTreeSet::new(),
+            false => faults.longer_than(self.rebuild_after),
+        }
+    }
+
     /// Whether the replicas of a dead broker are rebuilt once its time is up. Those of a whole rack are
     /// not. Its brokers will probably return together, and a rebuild would fill the other racks.
     pub(crate) fn rebuilds(&self, machine: &Machine, down: &DownBrokers, id: BrokerId) -> bool {
         let rack = machine.broker(id).and_then(|broker| broker.rack.as_ref());
         let in_rack = || machine.brokers().filter(|it| rack.is_some() && it.rack.as_ref() == rack);
-        let is_down = |broker: &Broker| down.down_for(broker.id).is_some();
+        let is_down = |broker: &Broker| down.faulty_for(broker.id).is_some();
         let is_rack_down = in_rack().count() > 1 && in_rack().all(is_down);
         !self.rebuild_after.is_zero() && (self.mode == BalancerMode::Off || !is_rack_down)
     }
