@@ -43,7 +43,8 @@ async fn a_follower_behind_10_mbit_gets_each_byte_once_and_nobody_is_declared_de
     }
     let carried = network.bytes_sent_to(FOLLOWER);
     println!("{carried} bytes on the link for {MISSED_BYTES}, in {:?}", began.elapsed());
-    assert!(carried < MISSED_BYTES * 13 / 10, "{carried} bytes");
+    // The packets' headers add 6 %.
+    assert!(carried < MISSED_BYTES * 118 / 100, "{carried} bytes");
     assert_eq!(deaths(&stage), deaths_before);
     stage.audit(load, &acks).await;
 }

@@ -79,9 +79,6 @@ pub(super) struct Appends<'s, S> {
     commit_delay: Duration,
     /// A delayed request that only advances the commit index, and when to send it.
     commit_only: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
-    /// The leader's term, and the earliest time at which the next request may be sent. `None`
-    /// unless the follower is a learner whose replication is rate-limited.
-    next_at: Option<(Term, Instant)>,
     /// When the next request may be sent, if the follower is a straggler.
     next_burst: Option<Instant>,
     /// When the commit index was last sent, and the size of the entries that were sent since.
@@ -112,7 +109,6 @@ where
             sent_at: Instant::now(),
             commit_delay: COMMIT_DELAY_MIN,
             commit_only: None,
-            next_at: None,
             next_burst: None,
             commit_sent: None,
             has_readers: false,
@@ -169,15 +165,12 @@ where
                 }
             };
             let commit_due = self.commit_only.as_ref().map(|(_, due)| *due);
-            let (input, next_at, link) = (self.input.as_mut(), self.next_at, self.link);
+            let (input, link) = (self.input.as_mut(), self.link);
             let next_burst = self.next_burst;
             let next_request = async {
                 match input {
                     Some(input) if open => {
-                        if let Some((term, at)) = next_at {
-                            let throttle = &link.peers.learner_throttle;
-                            throttle.wait(link.group, term, link.peer.node(), at).await;
-                        }
+                        link.wait_for_throttle().await;
                         if let Some(at) = next_burst {
                             sleep_until(at).await;
                         }
@@ -272,7 +265,9 @@ where
         if bytes == 0 || !is_committed {
             return self.send(request, Urgency::Live).await;
         }
-        if self.stream()?.session().window.admits_now(bytes) {
+        // The window admits everything until the peer's first probe response has turned it on.
+        let is_probed = self.link.peer.supports_coalescing().is_some();
+        if is_probed && self.stream()?.session().window.admits_now(bytes) {
             return self.send(request, Urgency::CatchUp).await;
         }
         if self.sent.is_none() {
@@ -358,8 +353,7 @@ where
         self.outstanding.push_back(sent);
         self.sent_at = Instant::now();
         let link = self.link;
-        let next_at = link.peers.learner_throttle.take(link.group, term, link.peer.node(), bytes);
-        self.next_at = next_at.map(|at| (term, at));
+        link.charge_throttle(term, bytes);
         let stragglers = link.stragglers.as_ref().filter(|_| self.may_delay());
         self.next_burst =
             stragglers.and_then(|all| all.next_burst(link.peer.node(), entries, bytes));

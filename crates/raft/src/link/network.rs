@@ -23,7 +23,7 @@ use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogPosition, NodeId, RaftGroupId, Term};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::appends::Appends;
 use super::contact::Contact;
@@ -86,6 +86,7 @@ impl Network {
             stragglers,
             lane,
             acked,
+            throttled_until: Mutex::default(),
             log,
             start,
         }
@@ -125,6 +126,9 @@ pub(crate) struct Link {
     lane: Lane,
     /// The last entry that the follower has acked to this leader.
     acked: Mutex<Option<LogPosition>>,
+    /// The leader's term, and when the next request may be sent to a throttled learner. It outlasts a
+    /// stream, or a learner whose every stream fails would use up the rate of all others.
+    throttled_until: Mutex<Option<(Term, Instant)>>,
     log: Arc<Log>,
     start: Arc<LogStart>,
 }
@@ -172,6 +176,20 @@ impl Link {
         } else if is_uncommitted {
             message.completes_quorum = self.contact.full_quorum(&self.peers).is_some();
         }
+    }
+
+    /// Counts the `bytes` of a request against the rate limit for learners.
+    pub(super) fn charge_throttle(&self, term: Term, bytes: usize) {
+        if bytes > 0 {
+            let until = self.peers.learner_throttle.take(self.group, term, self.peer.node(), bytes);
+            *self.throttled_until.locked() = until.map(|at| (term, at));
+        }
+    }
+
+    /// Waits until the rate limit for learners has covered the last request. Cancel safe.
+    pub(super) async fn wait_for_throttle(&self) {
+        let Some((term, at)) = *self.throttled_until.locked() else { return };
+        self.peers.learner_throttle.wait(self.group, term, self.peer.node(), at).await;
     }
 
     pub(super) fn record_failure(&self) {
