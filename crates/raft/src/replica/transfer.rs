@@ -89,10 +89,10 @@ impl Replica {
         if self.led_by_another(before.term, within).await {
             return Ok(());
         }
-        // If our disk hangs, stop waiting for the target to take over. We would never see that
-        // happen, because we cannot save our vote for the target. If the target doesn't campaign,
-        // the followers will notice that our heartbeats have stopped and elect a leader themselves.
-        if *self.space.borrow() == DiskSpace::Hangs {
+        // If our disk hangs or is full, we may never see the target take over, because openraft is
+        // blocked. Asking other voters to campaign would then depose one new leader after another.
+        // If the target doesn't campaign, the followers notice that our heartbeats have stopped.
+        if *self.space.borrow() >= DiskSpace::Full {
             return Ok(());
         }
         // The target has not taken over in time. openraft would reject writes for at least an
