@@ -159,12 +159,13 @@ impl Layout<'_> {
 
     /// Why no broker takes a new replica of a partition.
     pub(super) fn obstacle(&self, at: usize) -> Obstacle {
-        let others = || {
-            (0..self.hosts.len()).filter(|host| self.lacks(at, *host)).map(|host| &self.hosts[host])
+        let others = || (0..self.hosts.len()).filter(|host| self.lacks(at, *host));
+        let has_failed = |host: usize| {
+            self.facts.failed.contains(&self.hosts[host].id) || self.has_failed_on(at, host)
         };
-        if others().any(|host| host.is_active) {
+        if others().any(|host| self.hosts[host].is_active && !has_failed(host)) {
             Obstacle::Room
-        } else if others().any(|host| self.facts.failed.contains(&host.id)) {
+        } else if others().any(has_failed) {
             Obstacle::Storage
         } else {
             Obstacle::Brokers

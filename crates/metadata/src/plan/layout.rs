@@ -259,6 +259,12 @@ impl<'a> Layout<'a> {
         self.topics[self.placements[at].topic].replicas.get(&host).copied().unwrap_or(0)
     }
 
+    /// Whether the partition's replica on `host` is out of service, or its copy there is blocked.
+    pub(super) fn has_failed_on(&self, at: usize, host: usize) -> bool {
+        let replica = (self.placements[at].group, self.hosts[host].id);
+        self.facts.broken.contains(&replica) || self.facts.blocked.contains(&replica)
+    }
+
     /// Whether `host` neither has a replica, nor is still deleting one.
     pub(super) fn lacks(&self, at: usize, host: usize) -> bool {
         let Placement { replicas, partition, .. } = &self.placements[at];
@@ -286,8 +292,9 @@ impl<'a> Layout<'a> {
         from: Option<usize>,
         mark: Mark,
     ) -> impl Iterator<Item = usize> {
-        (0..self.hosts.len())
-            .filter(move |to| self.lacks(at, *to) && self.fits(at, from, *to, mark))
+        (0..self.hosts.len()).filter(move |to| {
+            self.lacks(at, *to) && !self.has_failed_on(at, *to) && self.fits(at, from, *to, mark)
+        })
     }
 
     fn rank(

@@ -66,6 +66,31 @@ fn a_replica_that_stays_out_of_service_is_rebuilt_where_no_copy_has_failed() {
 }
 
 #[test]
+fn a_blocked_rebuild_goes_neither_back_to_the_failed_replica_nor_to_the_same_receiver() {
+    for number in 0..4 {
+        let (mut world, topic) = grown();
+        let group = RaftGroupId::new(topic, PartitionId(number));
+        let plan = |world: &World, blocked: Option<BrokerId>| {
+            let mut facts = world.facts();
+            facts.broken.insert((group, BrokerId(1)));
+            facts.blocked.extend(blocked.map(|id| (group, id)));
+            // Every other broker ranks below the failed replica's.
+            facts
+                .abandoned
+                .extend(blocked.iter().flat_map(|_| [4, 5].map(|id| ((group, BrokerId(id)), 1))));
+            let moves = next_moves(&world.machine, &facts, ALL_GOALS).moves;
+            moves.into_iter().find(|planned| planned.to.group == group).unwrap()
+        };
+        let first = plan(&world, None);
+        let receiver = *first.to.replicas.iter().max().unwrap();
+        world.apply(&Command::Balance { moves: vec![first] }).unwrap();
+        let mut replicas = plan(&world, Some(receiver)).to.replicas;
+        replicas.sort_unstable();
+        assert_eq!(replicas, [2, 3, 9 - receiver.0].map(BrokerId));
+    }
+}
+
+#[test]
 fn failed_storage_is_not_called_a_lack_of_room() {
     let (mut world, _) = grown();
     world.lost.insert(BrokerId(1));
