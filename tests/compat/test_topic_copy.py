@@ -103,6 +103,34 @@ def test_a_copy_has_the_committed_records_where_their_producer_would_put_them(cl
     assert {len(records) for records in histories(rdkafka, target).values()} == {5}
 
 
+@pytest.mark.parametrize("cause", ["interrupted", "already exists"])
+def test_a_copy_that_fails_before_it_has_a_target_leaves_its_source_writable(
+    cli, rdkafka, tmp_path, cause
+):
+    topic, target = rdkafka.create_topic(1), unique("copy")
+    producer = rdkafka.producer(transactional_id=unique("id"))
+    producer.init_transactions(TIMEOUT_S)
+    # The copy waits for this transaction.
+    producer.begin_transaction()
+    send(producer, topic, range(10))
+
+    def is_read_only():
+        return cli.query("topic", "describe", topic)[0]["mode"] != "writable"
+
+    command = ["topic", "copy", topic, target, "--partitions", 2, "--partitioner", "crc32", "-y"]
+    with Process([*cli.command, *command], tmp_path / "copy") as copy:
+        copy.wait_until(is_read_only, "a read-only source")
+        if cause == "interrupted":
+            copy.stop()
+        else:
+            cli.run("topic", "create", target, "--partitions", 2)
+        producer.commit_transaction(TIMEOUT_S)
+        wait_until(copy.has_exited, "the end of the copy")
+        assert cause in copy.stderr()
+    assert not is_read_only()
+    assert target not in rdkafka.topics() or not read_all(rdkafka, target)
+
+
 def test_keys_that_match_no_hash_need_a_partitioner(cli, rdkafka):
     topic = rdkafka.create_topic(3)
     cli.run("produce", topic, "-p", 0, "-K", ":", stdin="".join(f"{n}:v\n" for n in range(50)))

@@ -21,7 +21,9 @@ use tidelog_client::admin::{ConfigSource, NewTopic, TopicDescription};
 use tidelog_client::{Client, Error};
 use tidelog_terminal::connection::write_mode::set;
 use tidelog_terminal::connection::{connect, describe_current};
-use tidelog_terminal::{Failure, Globals, Page, confirm, note_differences, plural, warn};
+use tidelog_terminal::{
+    Failure, Globals, Interrupt, Page, confirm, note_differences, plural, warn,
+};
 use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 use tidelog_types::{CollectTree, Offset, TopicName, inventory};
 
@@ -62,19 +64,8 @@ pub async fn run(globals: &Globals, args: &CopyArgs) -> Result<ExitCode, Failure
             globals,
             &format!("this makes {from} read-only, and copies it to {to} with {shape}"),
         )?;
-        set(client, from, true).await?;
-        let copied = copy(client, &source, &placement, args).await;
-        // Without a target there is nothing to resume, so the source need not stay read-only.
-        let is_undone = copied.is_err()
-            && source.write_restriction.is_none()
-            && matches!(exists(client, to, args.partitions).await, Ok(false))
-            && set(client, from, false).await.is_ok();
-        let flags = globals.cluster_flags();
-        let advice = Failure::new(format!("{from} stays read-only")).next_step(format!(
-            "repeat the command with --resume, or give up: delete {to}, and run `tidelog topic mode {from} --writable{flags}`"
-        ));
         let (count, moved) =
-            copied.map_err(|failure| if is_undone { failure } else { failure.and(advice) })?;
+            carry_out(globals, client, &source, &placement, args, is_resumed).await?;
         records = Some(count);
         readers = moved;
     }
@@ -101,23 +92,58 @@ pub async fn run(globals: &Globals, args: &CopyArgs) -> Result<ExitCode, Failure
     Ok(ExitCode::SUCCESS)
 }
 
-/// Copies the read-only `source`. Returns the number of records, and the groups that were moved.
+/// Returns the number of records, and the groups that were moved. After a failure or an interrupt, the
+/// source stays read-only only if there is a copy to resume.
+async fn carry_out(
+    globals: &Globals,
+    client: &Client,
+    source: &TopicDescription,
+    placement: &Placement<'_>,
+    args: &CopyArgs,
+    is_resumed: bool,
+) -> Result<(u64, Readers), Failure> {
+    let CopyArgs { source: from, target: to, .. } = args;
+    let mut has_target = is_resumed;
+    let work = async {
+        set(client, from, true).await?;
+        // More records may have arrived since the first check.
+        let mut readers = Readers::check(client, args).await?;
+        let newest = Newest::find(client, source, placement).await?;
+        readers.warnings.extend(newest.warnings());
+        if !is_resumed {
+            destination::create_lenient(client, to, new_topic(source, args), &own_configs(source))
+                .await?;
+            has_target = true;
+        }
+        Ok((copy(client, source, placement, args, &newest, &mut readers).await?, readers))
+    };
+    let failure = match Interrupt::listen()?.race(work).await {
+        Some(Ok(copied)) => return Ok(copied),
+        Some(Err(failure)) => failure,
+        None => Failure::new("the copy was interrupted"),
+    };
+    if !has_target && (source.write_restriction.is_some() || set(client, from, false).await.is_ok())
+    {
+        return Err(failure);
+    }
+    let undo = format!("run `tidelog topic mode {from} --writable{}`", globals.cluster_flags());
+    let advice = match has_target {
+        true => format!("repeat the command with --resume, or give up: delete {to}, and {undo}"),
+        false => format!("repeat the command, or {undo}"),
+    };
+    Err(failure.and(Failure::new(format!("{from} stays read-only")).next_step(advice)))
+}
+
+/// Copies the read-only `source`, and returns the number of records.
 async fn copy(
     client: &Client,
     source: &TopicDescription,
     placement: &Placement<'_>,
     args: &CopyArgs,
-) -> Result<(u64, Readers), Failure> {
+    newest: &Newest,
+    readers: &mut Readers,
+) -> Result<u64, Failure> {
     let target = &args.target;
-    // More records may have arrived since the first check.
-    let mut readers = Readers::check(client, args).await?;
-    let newest = Newest::find(client, source, placement).await?;
-    readers.warnings.extend(newest.warnings());
-
-    if !exists(client, target, args.partitions).await? {
-        destination::create_lenient(client, target, new_topic(source, args), &own_configs(source))
-            .await?;
-    }
     let transfer = Transfer {
         client,
         source: &source.name,
@@ -140,7 +166,7 @@ async fn copy(
     readers.commit(client, target, &counts).await?;
     destination::restore_configs(client, target, &final_configs(source, placement)).await?;
     readers.finish_queues(client, target).await?;
-    Ok((counts.iter().sum(), readers))
+    Ok(counts.iter().sum())
 }
 
 /// Copies the end of each partition of a read-only topic to the same partition of `target`, which
