@@ -66,6 +66,10 @@ impl Cluster {
         faults.map(|(node, fault)| (node.broker, fault)).collect_tree()
     }
 
+    pub(crate) fn has_failed_storage(&self) -> bool {
+        self.storage_failures().contains_key(&self.me.broker)
+    }
+
     /// Asks all live brokers for the sizes of their replicas. A partition's size is its largest replica's.
     pub(crate) async fn survey_replicas(&self) -> Survey {
         let (request, machine) = (DescribeReplicasRequest {}, self.machine());

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_metadata::{Machine, Partition};
-use tidelog_raft::{DiskSpace, Role};
+use tidelog_raft::Role;
 use tidelog_types::{BrokerId, RaftGroupId, canary};
 
 use super::Cluster;
@@ -54,30 +54,44 @@ impl Cluster {
         replication
     }
 
-    /// Whether this broker's `replica` shows that its partition has no working leader.
-    pub(crate) fn lacks_leader(
-        &self,
-        machine: &Machine,
-        live: &BTreeSet<BrokerId>,
-        stopped: &[BrokerId],
-        replica: &Replica,
-    ) -> bool {
-        // Only voters count: a learner or a removed replica may not know the leader of a healthy partition.
-        let voted =
-            machine.partition(replica.group).filter(|stored| stored.voters.contains(&self.me));
-        let Some(partition) = voted else { return false };
-        let is_following = !replica.is_out_of_service() && self.node.space() != DiskSpace::Hangs;
-        match replica.leadership().filter(|_| is_following) {
-            // A leader that loses its quorum does not step down, but it stops serving.
-            Some(now) if now.role == Role::Leader => !replica.is_writable(),
-            // A follower that cannot reach a quorum starts no new term, so it still names its old leader.
-            Some(now) => !now.leader.is_some_and(|node| can_lead(node.broker, partition, stopped)),
-            // This replica follows no leader, but the others may.
-            None => {
-                let others = self.replication(machine, live, replica.group, partition).in_sync;
-                !partition.has_majority(|node| *node != self.me && others.contains(&node.broker))
+    /// Returns a check whether a replica of this broker shows that its partition has no working leader.
+    pub(crate) fn leaderless_check(&self) -> impl Fn(&Replica) -> bool {
+        let (machine, live) = (self.machine(), self.running_brokers());
+        let stopped = self.stopped_brokers(&live);
+        // With failed storage, this broker learns neither of new leaders nor of its replicas' removal.
+        let is_current = !self.has_failed_storage();
+        move |replica| {
+            // A learner or a removed replica may not know the leader of a healthy partition.
+            let stored = machine.partition(replica.group);
+            let Some(partition) = stored.filter(|stored| stored.voters.contains(&self.me)) else {
+                return false;
+            };
+            match replica.leadership().filter(|_| is_current && !replica.is_out_of_service()) {
+                _ if replica.is_writable() => false,
+                // A leader that loses its quorum does not step down, but it stops serving.
+                Some(now) if now.role == Role::Leader => true,
+                // A follower that cannot reach a quorum starts no new term, so it still names its old leader.
+                Some(now) => {
+                    !now.leader.is_some_and(|node| can_lead(node.broker, partition, &stopped))
+                }
+                // This replica follows no leader, but the others may.
+                None => {
+                    let others =
+                        self.replication(&machine, &live, replica.group, partition).in_sync;
+                    !partition
+                        .has_majority(|node| *node != self.me && others.contains(&node.broker))
+                }
             }
         }
+    }
+
+    /// The last known controller, unless it or a majority of the metadata's voters is down.
+    pub(crate) fn possible_controller(&self) -> Option<BrokerId> {
+        let stopped = self.stopped_brokers(&self.running_brokers());
+        let voters = self.metadata.raft_status().voters;
+        let running = voters.iter().filter(|node| !stopped.contains(&node.broker)).count();
+        let controller = self.controller()?.broker;
+        (!stopped.contains(&controller) && running * 2 > voters.len()).then_some(controller)
     }
 
     /// The brokers that are known to be down. Unlike the absence from [`Cluster::running_brokers`], this

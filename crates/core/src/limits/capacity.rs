@@ -87,6 +87,6 @@ limits! {
     Logins "logins", NO_LOGIN => "password logins", "look for wrong passwords in the audit topic, or use tokens";
     AuditQueue "audit_queue", NOT_CLIENTS => "unwritten audit events", "check that the audit topic has a leader";
     Console "console", NOT_CLIENTS => "logins, searches or live tails in the console", "use another broker's console";
-    PartitionSize "partition_size", STORED => "bytes in one partition (partition.max.bytes)", "the broker's log names the partition: trim it, or raise the topic's limit";
+    PartitionSize "partition_size", STORED => "bytes in one partition (partition.max.bytes)", "if the partition stays full, raise the topic's limit or delete records";
     SubscribeBytes "subscribe_bytes", Bytes => "bytes in unsent subscription responses", "look for slow subscribers";
 }

@@ -26,7 +26,7 @@ struct Row {
 pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
     let replicas = cluster.hosted.all();
     let (machine, live) = (cluster.machine(), cluster.running_brokers());
-    let stopped = cluster.stopped_brokers(&live);
+    let lacks_leader = cluster.leaderless_check();
     let mut full = 0;
     let (mut led, mut out, mut leaderless, mut under, mut bytes) = (0, 0, 0, 0, 0);
     let (mut rows, mut unshown) = (Vec::new(), 0);
@@ -39,7 +39,7 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         out += u64::from(replica.is_out_of_service());
         let stored = machine.partition(replica.group);
         let replication = |stored| cluster.replication(&machine, &live, replica.group, stored);
-        leaderless += u64::from(cluster.lacks_leader(&machine, &live, &stopped, replica));
+        leaderless += u64::from(lacks_leader(replica));
         let log_bytes = replica.log_bytes();
         bytes += log_bytes;
         if serves.is_some() {

@@ -91,7 +91,7 @@ impl Session {
     /// an outdated assignment. It reports another broker's result, if there is one.
     async fn assess(&self, cluster: &Cluster) -> ClusterHealthResponse {
         if self.may_forward()
-            && cluster.storage_failures().contains_key(&cluster.me.broker)
+            && cluster.has_failed_storage()
             && let Some(health) = ask_sound_broker(cluster).await
         {
             return health;

@@ -158,7 +158,8 @@ fn next_step(error: &Error) -> Option<String> {
                 "raise the topic's max.message.bytes (tidelog topic config TOPIC --set …) or send \
                  smaller records"
             }
-            ErrorCode::StorageError | ErrorCode::StorageFull | ErrorCode::ReplicaQuarantined => {
+            ErrorCode::StorageFull => "see which disk or partition is full: tidelog cluster health",
+            ErrorCode::StorageError | ErrorCode::ReplicaQuarantined => {
                 "check the broker's log and disk"
             }
             ErrorCode::OffsetOutOfRange => "read from the earliest offset: --from start",

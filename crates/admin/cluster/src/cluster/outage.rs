@@ -76,7 +76,7 @@ impl Outage {
         }
         if self.without_place > 0 {
             line += &format!(
-                "; {} cannot be rebuilt without another broker that has free disk space",
+                "; {} cannot be rebuilt without an additional broker or more disk space",
                 plural(self.without_place, "replica")
             );
         }
@@ -185,8 +185,8 @@ mod tests {
             },
             Some(1_000),
             "broker 2 has been down for at least 2m 10s; 1 replica is due to be rebuilt on broker \
-             5 now; 2 replicas are being rebuilt; 1 replica cannot be rebuilt without another \
-             broker that has free disk space; 2 replicas cannot be rebuilt: the \
+             5 now; 2 replicas are being rebuilt; 1 replica cannot be rebuilt without an \
+             additional broker or more disk space; 2 replicas cannot be rebuilt: the \
              partition has no leader",
         );
         let empty = Outage { broker: 7, gone_ms: Some(900), ..Outage::default() };

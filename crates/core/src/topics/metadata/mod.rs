@@ -61,7 +61,7 @@ impl Session {
         response.feature_level = machine.feature_level().0;
         response.feature_level_common = machine.newest_common_level().0;
         response.cluster_id = id;
-        response.controller_id = cluster.controller().map(|node| node.broker.0);
+        response.controller_id = cluster.possible_controller().map(|broker| broker.0);
         response.brokers = brokers;
         Ok(response)
     }
