@@ -12,9 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
 use turmoil::net::TcpStream;
 
-use super::World;
 use super::reality::Problems;
-use super::scenario::Breakage;
+use super::scenario::{Breakage, Limit};
+use super::{CAPPED, World};
 use crate::cluster::{HTTP_PORT, host};
 use crate::network::HostNetwork;
 use crate::workload::now;
@@ -67,7 +67,7 @@ impl World {
                 self.figures.locked().count("comparisons of the reports", 1);
                 self.history.note("reports_are_true", found);
             } else if pending.is_none() && now() >= since + STABLE_FOR {
-                let found = compare(&clients, &state).await;
+                let found = compare(&clients, &state, self.scenario.limit).await;
                 let found = found.map_err(|what| format!("at {:?}, {what}, but {state:?}", now()));
                 pending = Some((found, now()));
             }
@@ -81,12 +81,20 @@ impl World {
     }
 }
 
-async fn compare(clients: &[(u32, Client)], state: &State) -> Result<(), String> {
+async fn compare(
+    clients: &[(u32, Client)],
+    state: &State,
+    limit: Option<Limit>,
+) -> Result<(), String> {
     let (real, _, cut) = state;
+    // A partition that relieves itself is full for moments, which the writer's retries hide.
+    let may_be_full =
+        real.full.is_empty() && matches!(limit, Some(Limit::Compacted | Limit::Retained));
     let (mut pages, mut under_replicated) = (String::new(), 0);
     for (id, client) in clients.iter().filter(|(id, _)| !real.dead.contains(id)) {
         let health = client.admin().health().await;
-        let health = health.map_err(|err| format!("broker {id} reports nothing: {err}"))?;
+        let mut health = health.map_err(|err| format!("broker {id} reports nothing: {err}"))?;
+        health.full.retain(|partition| !may_be_full || partition.topic.as_str() != CAPPED);
         let is_cut_off = cut.is_some_and(|(one, other)| [one, other].contains(id));
         check_health(&health, state, is_cut_off)
             .map_err(|what| format!("broker {id} {what}: {health:?}"))?;
@@ -103,7 +111,7 @@ async fn compare(clients: &[(u32, Client)], state: &State) -> Result<(), String>
     let measured = (
         sum("tidelog_partitions_leaderless") > 0,
         sum("tidelog_partitions_under_replicated"),
-        sum("tidelog_partitions_full"),
+        sum("tidelog_partitions_full").saturating_sub(usize::from(may_be_full)),
     );
     if measured == (!real.offline.is_empty(), under_replicated, real.full.len()) {
         return Ok(());
