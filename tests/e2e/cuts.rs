@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
+use tidelog::demo::connect;
+use tidelog_client::{PartitionId, Record};
 use tokio::time::sleep;
 
 use crate::command::run;
+use crate::kafka_client::KafkaClient;
 use crate::network::{CLIENTS, Network};
 use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on, leader, rounds, until};
 use crate::witness::Witness;
@@ -70,9 +73,17 @@ pub(crate) async fn cluster_in(network: &Network) -> Stage {
         }
     })
     .await;
+    for id in 1..=BROKERS {
+        let listener = [("TIDELOG_LISTENER_KAFKA_BIND".to_owned(), kafka_address(network, id))];
+        stage.cluster.broker_mut(id).set_variables(listener.into());
+    }
     stage.start_all().await;
     stage.create_topic().await;
     stage
+}
+
+fn kafka_address(network: &Network, id: u32) -> String {
+    format!("{}:9092", network.address(id))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,6 +120,51 @@ async fn a_one_way_firewall_causes_one_failover_and_shows_in_health() {
     until("leadership can return", async || run(&transfer).code == 0).await;
     acks_go_on(&load, 100).await;
     stage.audit(load, &acks).await;
+    stage.cluster.kill_all().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs network namespaces, which take root"]
+async fn health_names_a_cut_link_until_it_is_repaired() {
+    let network = Network::new(BROKERS).unwrap();
+    let mut stage = cluster_in(&network).await;
+    let addresses = stage.cluster.bootstrap();
+    let reports = || addresses.iter().map(|address| run(&["cluster", "health", "-b", address]));
+    both_ways(&network, 1, 2);
+    until("every broker names the link", async || {
+        reports().all(|health| health.stdout.contains("brokers 1 and 2 cannot reach each other"))
+    })
+    .await;
+    network.heal();
+    until("every broker is healthy", async || reports().all(|health| health.code == 0)).await;
+    stage.cluster.kill_all().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs network namespaces, which take root"]
+async fn an_isolated_leader_reports_no_high_watermark_below_an_acked_record() {
+    let network = Network::new(BROKERS).unwrap();
+    let mut stage = cluster_in(&network).await;
+    let high_watermark =
+        |id| KafkaClient::connect(&kafka_address(&network, id)).high_watermark(TOPIC);
+    for acked in 1..=rounds(2) {
+        let mut isolated = 0;
+        until("a leader serves", async || {
+            isolated = isolated % BROKERS + 1;
+            high_watermark(isolated) == Some(i64::from(acked) - 1)
+        })
+        .await;
+        let successor = isolated % BROKERS + 1;
+        Cut::Leader.make(&network, isolated, successor);
+        let address = stage.cluster.broker(successor).ports().client_address();
+        let client = connect(&[address], "e2e").await.unwrap();
+        until("another broker leads", async || leader(&client, 0).await != isolated).await;
+        let producer = client.producer().build().await.unwrap();
+        producer.send(Record::to(TOPIC).partition(PartitionId(0)).value("record")).await.unwrap();
+        assert_eq!(high_watermark(isolated), None);
+        network.heal();
+        stage.cluster.ready(WAIT_MAX).await.unwrap();
+    }
     stage.cluster.kill_all().unwrap();
 }
 

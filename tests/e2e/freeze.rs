@@ -2,8 +2,6 @@
 
 use tidelog::demo::leader_now;
 use tidelog::local::free_ports;
-use tidelog_kafka_wire::messages::FetchRequest;
-use tidelog_kafka_wire::messages::fetch::{FetchPartition, FetchTopic};
 
 use crate::command::run_with;
 use crate::kafka_client::KafkaClient;
@@ -34,7 +32,6 @@ async fn frozen_leader_is_replaced_and_comes_back_as_a_follower() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thawed_leader_reports_no_high_watermark_below_an_acked_record() {
-    const VERSION: i16 = 4;
     let mut stage = Stage::new().await;
     let addresses =
         Vec::from_iter(free_ports(3).unwrap().iter().map(|port| format!("127.0.0.1:{port}")));
@@ -44,24 +41,20 @@ async fn a_thawed_leader_reports_no_high_watermark_below_an_acked_record() {
     }
     stage.start_all().await;
     stage.create_topic().await;
-    let partition = FetchPartition { partition_max_bytes: 1, ..Default::default() };
-    let topic =
-        FetchTopic { topic: TOPIC.into(), partitions: vec![partition], ..Default::default() };
-    let fetch = FetchRequest { topics: vec![topic], ..Default::default() };
     for acked in 1..=rounds(3) {
         let frozen = leader(&stage.client().await, 0).await;
         let mut clients = [(); 12].map(|()| KafkaClient::connect(&addresses[frozen as usize - 1]));
-        clients.iter_mut().for_each(|client| drop(client.call(VERSION, &fetch)));
+        clients.iter_mut().for_each(|client| _ = client.high_watermark(TOPIC));
         stage.cluster.broker_mut(frozen).pause().unwrap();
         let other = &stage.cluster.bootstrap()[frozen as usize % 3];
         run_with(&["produce", TOPIC, "--partition", "0", "-b", other], b"record\n").succeeded();
 
         // These requests are ready before the broker's timers and heartbeats.
-        clients.iter_mut().for_each(|client| client.send(VERSION, &fetch));
+        clients.iter_mut().for_each(|client| client.ask_high_watermark(TOPIC));
         stage.cluster.broker_mut(frozen).resume().unwrap();
         for client in &mut clients {
-            let data = &client.receive::<FetchRequest>(VERSION).responses[0].partitions[0];
-            assert!(data.error_code != 0 || data.high_watermark == i64::from(acked), "{data:?}");
+            let reported = client.receive_high_watermark();
+            assert!(reported.is_none_or(|end| end == i64::from(acked)), "{reported:?}");
         }
         stage.cluster.ready(WAIT_MAX).await.unwrap();
     }

@@ -57,6 +57,30 @@ async fn one_full_disk_stops_no_partition_and_comes_back_by_itself() {
     drop(disks);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts a tmpfs, which takes root"]
+async fn a_disk_without_inodes_is_named_and_resumes_once_some_are_freed() {
+    let (mut stage, disks) = stage(&[3], "4MiB").await;
+    let (load, acks) = stage.load_at((1, Duration::from_millis(20))).await;
+    let (before, address) = (processes(&stage), stage.cluster.broker(3).ports().client_address());
+    let health = || run(&["cluster", "health", "-b", &address]);
+    disks[0].use_up_inodes();
+    until("the broker names its fault", async || {
+        health().stdout.contains("on broker 3, the disk is out of inodes")
+    })
+    .await;
+    until("it leads nothing", async || leaders(&stage)[2] == 0).await;
+    run(&["topic", "create", "later", "-b", &address]).succeeded();
+    acks_go_on(&load, 20).await;
+
+    disks[0].free_inodes();
+    until("the cluster is healthy", async || health().code == 0).await;
+    caught_up(&stage).await;
+    assert_eq!(processes(&stage), before, "nobody was restarted");
+    stage.audit(load, &acks).await;
+    drop(disks);
+}
+
 /// Another program fills the disks completely, with and without a `free_min` reserve.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "mounts a tmpfs, which takes root"]

@@ -191,6 +191,9 @@ async fn the_files_of_a_damaged_majority_can_be_restored_or_given_up() {
         })
         .await;
 
+        let report = ask(&stage, "cluster health").stdout;
+        assert!(!report.contains(&format!(" {}", name.display())), "{report}");
+
         if is_given_up {
             let recover = "partition unsafe-recover majority/0 --from 3";
             let plan = ask(&stage, &format!("{recover} --dry-run -o json")).item();

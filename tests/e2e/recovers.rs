@@ -63,6 +63,11 @@ async fn one_broker_goes_on_when_two_of_three_are_lost_for_good() {
         recover(&stage, &["--all", "--lost", "2,3", "--dry-run"]).code == 0
     })
     .await;
+    until("no controller is named", async || {
+        let brokers = tidelog(&stage, &["cluster", "brokers", "-o", "json"]).items();
+        brokers.iter().all(|broker| broker["controller"] == false)
+    })
+    .await;
     recover(&stage, &["orders/0", "--lost", "2,3", "-y"]).refused(
         1,
         &["the metadata Raft group has also lost its majority", "recover everything at once"],

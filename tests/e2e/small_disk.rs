@@ -5,6 +5,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+const INODES: u32 = 10_000;
+
 /// A tmpfs, unmounted on drop.
 pub(crate) struct SmallDisk(PathBuf);
 
@@ -12,7 +14,7 @@ impl SmallDisk {
     /// Mounts `mib` MiB at `path`.
     pub(crate) fn mount(path: &Path, mib: u32) -> Self {
         fs::create_dir_all(path).unwrap();
-        let options = format!("size={mib}m,mode=0755");
+        let options = format!("size={mib}m,nr_inodes={INODES},mode=0755");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &options, "tidelog-e2e"]).arg(path);
         let mounted = mount.output().unwrap();
@@ -41,6 +43,16 @@ impl SmallDisk {
 
     pub(crate) fn free(&self) {
         fs::remove_file(self.filler()).unwrap();
+    }
+
+    /// Creates empty files until no inode is left.
+    pub(crate) fn use_up_inodes(&self) {
+        fs::create_dir(self.filler()).unwrap();
+        (0..INODES).for_each(|name| drop(File::create(self.filler().join(name.to_string()))));
+    }
+
+    pub(crate) fn free_inodes(&self) {
+        fs::remove_dir_all(self.filler()).unwrap();
     }
 
     /// The path of the filler file, under a name that the broker ignores.

@@ -1,6 +1,7 @@
 //! The balancer, with real brokers.
 
 mod disks;
+mod remedies;
 mod story;
 
 use std::collections::BTreeMap;
@@ -156,38 +157,6 @@ async fn a_partition_at_its_size_limit_refuses_records_and_deletes_none() {
     tidelog(&stage, "queue purge jobs").succeeded();
     tidelog(&stage, "topic trim jobs --before end").succeeded();
     until("the trim has made room in the queue", async || send().code == 0).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn each_remedy_for_a_full_partition_works_without_another_write() {
-    let settings = "storage.clean_every = '100ms'";
-    let mut stage = Stage::with(1, |setup| setup.settings = settings.parse().unwrap()).await;
-    stage.start_all().await;
-    let list = stage.cluster.bootstrap().join(",");
-    let produce = |topic: &str, input: &str| {
-        run_with(&["produce", topic, "-K", ":", "--timeout", "20s", "-b", &list], input.as_bytes())
-    };
-    let is_full = |topic: &str| {
-        let health = tidelog(&stage, "cluster health").item();
-        health["full"].as_array().unwrap().contains(&format!("{topic}/0").into())
-    };
-    for (topic, remedy) in [
-        ("raised", "topic config raised --set partition.max.bytes=4MiB"),
-        ("trimmed", "topic trim trimmed --before 1500"),
-        ("sized", "topic config sized --set retention.bytes=512KiB"),
-        ("aged", "topic config aged --set retention.ms=1"),
-        ("compacted", "topic config compacted --set cleanup.policy=compact"),
-    ] {
-        tidelog(&stage, &format!("topic create {topic}")).succeeded();
-        produce(topic, &format!("key:{:01000}\n", 0).repeat(2_000)).succeeded();
-        let limited =
-            tidelog(&stage, &format!("topic config {topic} --set partition.max.bytes=1MiB"));
-        assert!(limited.succeeded().stderr.contains("stops the writes"));
-        until("the partition is full", async || is_full(topic)).await;
-        tidelog(&stage, remedy).succeeded();
-        until(remedy, async || !is_full(topic)).await;
-        produce(topic, "key:value\n").succeeded();
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
