@@ -244,7 +244,7 @@ async fn health_says_what_becomes_of_a_dead_brokers_replicas() {
     })
     .await;
     let shown = cluster(&stage, &["health"]).stdout;
-    assert!(shown.contains("3 replicas cannot be rebuilt without another broker"), "{shown}");
+    assert!(shown.contains("3 replicas cannot be rebuilt without an additional"), "{shown}");
 
     // A new broker could take the replicas, but automatic rebuilding is not enabled.
     assert_eq!(stage.join().await, 4);
