@@ -45,7 +45,7 @@ fn assert_repeats(seed: u64) -> usize {
 }
 
 #[test]
-#[ignore = "simulates for minutes; .ci/run runs it"]
+#[ignore = "simulates for minutes; `.ci/full simulator` runs it"]
 fn same_seed_gives_the_same_trace_with_or_without_brief() {
     let dropped: usize = std::thread::scope(|scope| {
         let runs = SEEDS.map(|seed| scope.spawn(move || assert_repeats(seed)));
@@ -55,7 +55,7 @@ fn same_seed_gives_the_same_trace_with_or_without_brief() {
 }
 
 #[test]
-#[ignore = "simulates for minutes; .ci/run runs it"]
+#[ignore = "simulates for minutes; `.ci/full simulator` runs it"]
 fn another_seed_gives_another_trace() {
     let dir = tempfile::tempdir().unwrap();
     let (one, two) = (trace(1, &dir.path().join("one")), trace(2, &dir.path().join("two")));
