@@ -26,7 +26,8 @@ impl Session {
         mut health: ClusterHealthResponse,
     ) -> ClusterHealthResponse {
         let dead: BTreeSet<_> = health.dead_broker_ids.iter().copied().map(BrokerId).collect_tree();
-        if dead.is_empty() {
+        // A result from another broker has the outages already.
+        if dead.is_empty() || !health.dead_brokers.is_empty() {
             return health;
         }
         let down = cluster.down_brokers.borrow().clone();

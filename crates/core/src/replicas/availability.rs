@@ -11,7 +11,6 @@ use bytes::Bytes;
 use tidelog_proto::v1::{
     AwaitedBroker, ElectionWait, ReportAvailabilityRequest, ReportAvailabilityResponse,
 };
-use tidelog_raft::StorageFault;
 use tidelog_types::{BrokerId, RaftGroupId};
 use tokio::task::yield_now;
 
@@ -156,13 +155,7 @@ pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailability
 
 fn storage_warnings(cluster: &Cluster) -> Vec<String> {
     let (machine, broker) = (cluster.machine(), cluster.me.broker);
-    let mut problems = cluster.node.storage_problems();
-    // No repair reopens the metadata's replica, because the broker depends on it.
-    if cluster.storage_failures().get(&broker) == Some(&StorageFault::MetadataFailed) {
-        problems.retain(|(group, _)| *group != RaftGroupId::METADATA);
-        let advice = "the replica has failed; check the broker's log and disk, and restart it";
-        problems.insert(0, (RaftGroupId::METADATA, advice.to_owned()));
-    }
+    let problems = cluster.node.storage_problems();
     // The Raft layer knows only the ids of topics. The space spares the id in a path.
     let describe = |(group, problem): (RaftGroupId, String)| {
         let name = machine.partition_name(group);

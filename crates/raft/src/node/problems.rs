@@ -38,12 +38,13 @@ impl Closed {
 }
 
 impl Node {
-    /// One line for each problem of this node's replicas.
+    /// One line for each problem of this node's replicas, starting with the metadata's.
     #[must_use]
     pub fn storage_problems(&self) -> Vec<(RaftGroupId, String)> {
         let mut problems = self.shared.damaged_replicas(&self.shared.replicas());
         let waiting = self.shared.budget.waiting().into_iter();
         problems.extend(waiting.map(|(group, refusal)| (group, refusal.to_string())));
+        problems.sort_by_key(|(group, _)| *group != RaftGroupId::METADATA);
         problems
     }
 
@@ -91,7 +92,15 @@ impl Shared {
 
     fn damage_of(&self, replica: &Replica) -> Option<String> {
         if let Some(failure) = replica.failure() {
-            return Some(out_of_service(&failure));
+            // openraft wraps an error of the log in its own debug text.
+            let cause = replica.log.poisoned().map_or(failure, |err| err.to_string());
+            return Some(match replica.group {
+                // No repair reopens this replica, because the broker depends on it.
+                RaftGroupId::METADATA => format!(
+                    "the replica has failed: {cause}; check the broker's log and disk, and restart it"
+                ),
+                _ => out_of_service(&cause),
+            });
         }
         let Completeness::Missing(offsets) = replica.completeness() else { return None };
         self.problems.found_incomplete.notify_one();
