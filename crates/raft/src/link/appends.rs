@@ -212,8 +212,8 @@ where
         self.record_response();
         let was_check = std::mem::take(&mut self.is_checking_replica);
         let Some(ResponseBody::Append(success)) = &response.body else { return Some(response) };
-        // openraft would reset its retry backoff, although a follower with a full disk passes the check
-        // and then rejects the entries.
+        // Hide the success of the empty request that checks for an open replica. openraft would reset
+        // its retry backoff, although a follower with a full disk goes on to reject the entries.
         if was_check {
             return None;
         }

@@ -186,7 +186,8 @@ impl Link {
         }
     }
 
-    /// Waits until the rate limit for learners has covered the last request. Cancel safe.
+    /// Waits until the learners' rate limit allows the next request. A request is charged after it is
+    /// sent, so this is the pause that the previous one has caused. Cancel safe.
     pub(super) async fn wait_for_throttle(&self) {
         let Some((term, at)) = *self.throttled_until.locked() else { return };
         self.peers.learner_throttle.wait(self.group, term, self.peer.node(), at).await;

@@ -106,3 +106,20 @@ impl Policy {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_storage_is_given_up_only_if_rebuilds_are_on() {
+        let mut faults = Lasting::new();
+        faults.update([BrokerId(2)]);
+        tokio::time::advance(Duration::from_secs(60)).await;
+        let given_up = |seconds| {
+            let policy = Policy::new(&Machine::default(), &Config::default());
+            Policy { rebuild_after: Duration::from_secs(seconds), ..policy }.given_up(&faults).len()
+        };
+        assert_eq!([0, 60, 61].map(given_up), [0, 1, 0]);
+    }
+}

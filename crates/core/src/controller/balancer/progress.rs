@@ -145,9 +145,10 @@ impl Transfer {
         stalled_after: Duration,
     ) {
         let now = Instant::now();
-        // A replica can fail again after every reopening, which must not restart the timer.
-        let is_excused = hindrance.is_some_and(|cause| cause != Hindrance::OutOfService);
-        if is_excused || copied.is_some_and(|copied| copied != self.copied) {
+        // A copy that waits for a known cause has not stalled. A receiver that is out of service is the
+        // exception: it can fail again after every reopening, and would then never be replaced.
+        let is_waiting = hindrance.is_some_and(|cause| cause != Hindrance::OutOfService);
+        if is_waiting || copied.is_some_and(|copied| copied != self.copied) {
             self.received_at = now;
         }
         (self.bytes, self.copied) = (bytes, copied.unwrap_or(self.copied));
