@@ -35,7 +35,8 @@ const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 const OPEN_FILES_MAX: usize = 32;
 
 /// A single thread would not flush while it compacts, and the write buffer would grow without bound.
-const WORKER_THREADS: usize = 2;
+/// Of several, the first only flushes, and spins on a request to compact while all others are busy.
+const WORKER_THREADS: usize = 4;
 
 /// Opens the metadata view with sled, and the record index with fjall.
 #[derive(Clone, Copy, Debug)]
