@@ -34,7 +34,8 @@ class Figures:
     def method(self, figure: str) -> Callable[[], Values]:
         """The function that measures `figure`."""
         if figure in WORKLOADS:
-            return lambda: self.workload(WORKLOADS[figure], self.options.seconds)
+            workload = WORKLOADS[figure]
+            return lambda: self.workload(workload, workload.seconds or self.options.seconds)
         method: Callable[[], Values] = getattr(self, figure)
         return method
 
@@ -115,6 +116,11 @@ def written_bytes_per_s(options: Options) -> int:
     return max(
         3 * load.rate * load.record_bytes if load.rate else SATURATED_BYTES_PER_S for load in loads
     )
+
+
+def seconds_max(options: Options) -> float:
+    """The longest that any chosen figure is measured for."""
+    return max(workload_of(name, options).seconds or options.seconds for name in options.figures)
 
 
 def check_rate(found: Values, rate: int, seconds: float) -> Values:

@@ -9,7 +9,7 @@ from functools import partial
 
 from . import cloud, machine
 from .figures import GROUPS, MEASURES
-from .measuring import Figures, run_trial, workload_of, written_bytes_per_s
+from .measuring import Figures, run_trial, seconds_max, workload_of, written_bytes_per_s
 from .peers import contenders, reference
 from .peers.base import Missing
 from .processes import Failed
@@ -51,7 +51,7 @@ class Session:
 
     def prepare(self):
         """Fetches what every contender needs; who cannot be had is left out."""
-        machine.check_disk(self.data, self.options.seconds, written_bytes_per_s(self.options))
+        machine.check_disk(self.data, seconds_max(self.options), written_bytes_per_s(self.options))
         there = []
         for contender in self.contenders:
             try:

@@ -26,11 +26,17 @@ class Workload:
     # The number of records that are written first. Beside a group, a consumer reads them once.
     # Without a group, reading them repeatedly is the whole load.
     backlog: int = 0
+    # The number of consumers that each read the backlog, if there is no group.
+    readers: int = 1
+    # Whether the backlog is in no cache. It is then read only once.
+    is_cold: bool = False
+    # If set, the load is measured for this many seconds, whatever `--seconds` says.
+    seconds: int | None = None
     # Whether clients log in with SCRAM, and all connections use TLS.
     is_secured: bool = False
     # Tiny records per second that go to another topic while a backlog is read.
     trickle: int = 0
-    # Whether each broker has a model of a cloud volume. A backlog is then read from there.
+    # Whether each broker has a model of a cloud volume.
     is_on_cloud: bool = False
 
     @property
@@ -56,7 +62,9 @@ class Workload:
         if self.trickle:
             values += f", beside {self.trickle} tiny records/s"
         if self.mode == "replay":
-            return f"Reading {self.backlog:,} records: {self.partitions:,} partitions, {values}"
+            times = f" with each of {self.readers} consumers" if self.readers > 1 else ""
+            records = f"{self.backlog:,} {'uncached ' if self.is_cold else ''}records{times}"
+            return f"Reading {records}: {self.partitions:,} partitions, {values}"
         rate = f"{self.rate:,} records/s" if self.rate else "Saturated"
         if self.is_transactional:
             rate = "Transactions"
@@ -68,6 +76,7 @@ class Workload:
             f"to {readers}": self.commits == "auto",
             f"to {readers} that commits each record": self.commits == "each",
             f"while a consumer catches up on {self.backlog:,} records": bool(self.backlog),
+            f"for {self.seconds} s": bool(self.seconds),
             "with TLS and SCRAM": self.is_secured,
             "on cloud volumes": self.is_on_cloud,
         }
@@ -83,6 +92,7 @@ class Workload:
         values = {
             "--compression": self.compression,
             "--backlog": self.backlog,
+            "--readers": self.readers if self.readers > 1 else None,
             "--trickle": self.trickle,
             "--groups": self.groups if self.groups > 1 else None,
         }
@@ -94,22 +104,30 @@ WORKLOADS = {
     "rate-100": Workload(partitions=100, rate=10_000),
     "rate-1000": Workload(partitions=1000, rate=10_000),
     "rate-producers": Workload(partitions=24, rate=10_000, producers=50),
+    "saturated-1": Workload(partitions=1),
     "saturated-8": Workload(partitions=8),
     "saturated-100": Workload(partitions=100),
     "saturated-1000": Workload(partitions=1000),
+    "saturated-long": Workload(partitions=8, seconds=60),
+    "saturated-large": Workload(partitions=8, record_bytes=500_000),
     "saturated-small": Workload(partitions=8, record_bytes=100),
     "saturated-lz4": Workload(partitions=8, record_bytes=200, compression="lz4"),
     "saturated-zstd": Workload(partitions=8, record_bytes=200, compression="zstd"),
     "fetch": Workload(partitions=8, backlog=500_000),
     "fetch-trickle": Workload(partitions=8, backlog=500_000, trickle=5),
+    "fetch-cold": Workload(partitions=8, backlog=2_000_000, is_cold=True),
+    "fetch-20": Workload(partitions=8, backlog=500_000, readers=20, is_cold=True),
     "cloud-saturated": Workload(partitions=8, is_on_cloud=True),
     "cloud-small": Workload(partitions=24, rate=20_000, is_on_cloud=True),
-    "cloud-replay": Workload(8, rate=500, commits="auto", backlog=500_000, is_on_cloud=True),
+    "cloud-replay": Workload(
+        8, rate=500, commits="auto", backlog=500_000, is_cold=True, is_on_cloud=True
+    ),
     "group": Workload(partitions=24, rate=5_000, commits="auto"),
     "group-commits": Workload(partitions=8, rate=200, commits="each"),
     "group-lz4": Workload(24, rate=20_000, commits="auto", record_bytes=200, compression="lz4"),
     "group-zstd": Workload(24, rate=20_000, commits="auto", record_bytes=200, compression="zstd"),
     "group-catch-up": Workload(partitions=24, rate=5_000, commits="auto", backlog=500_000),
+    "group-lagging": Workload(partitions=8, rate=50_000, commits="auto", backlog=30 * 50_000),
     "group-tls": Workload(partitions=24, rate=5_000, commits="auto", is_secured=True),
     "three-groups": Workload(partitions=24, rate=5_000, producers=1, commits="auto", groups=3),
     "transactions-1": Workload(partitions=8, producers=1, linger_ms=0, is_transactional=True),

@@ -10,6 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// The bytes that displace a backlog from the caches of three Tidelog brokers.
+const displacingBytes = 1 << 30
+
 // Backlog is the records that a topic has before its load starts.
 type Backlog struct {
 	options Options
@@ -30,23 +33,29 @@ func writeBacklog(o Options) (*Backlog, error) {
 		return nil, err
 	}
 	defer producer.Close()
-	tally := newTally(o.partitions)
-	for range o.backlog {
-		producer.send(time.Now(), tally)
-	}
-	if err := producer.flush(); err != nil {
+	if err := producer.write(o.backlog); err != nil {
 		return nil, err
 	}
-	if acked := tally.completed(); acked < o.backlog {
-		return nil, fmt.Errorf("only %d of the backlog's %d records were acked", acked, o.backlog)
-	}
-	if o.coldDir != "" {
-		if err := uncache(o.coldDir); err != nil {
-			return nil, err
-		}
-	}
 	ends, err := topic.listEnds()
+	if err == nil && o.coldDir != "" {
+		err = errors.Join(producer.write(displacingBytes/o.size), uncache(o.coldDir))
+	}
 	return &Backlog{o, topic, ends}, err
+}
+
+// write sends the given number of records, and waits for their acks.
+func (p *Producer) write(records int) error {
+	tally := newTally(p.options.partitions)
+	for range records {
+		p.send(time.Now(), tally)
+	}
+	if err := p.flush(); err != nil {
+		return err
+	}
+	if acked := tally.completed(); acked < records {
+		return fmt.Errorf("only %d of the backlog's %d records were acked", acked, records)
+	}
+	return nil
 }
 
 // read reads the whole backlog with a new consumer.
@@ -56,14 +65,18 @@ func (b *Backlog) read() error {
 	return readShare(alone, 0, b.ends[alone.topic], func(kgo.FetchTopicPartition) {})
 }
 
-// skip makes a new group start after the backlog.
+// skip makes a new group start at the end of the topic.
 func (b *Backlog) skip(group string) error {
+	ends, err := b.topic.listEnds()
+	if err != nil {
+		return err
+	}
 	return retry("commit the offsets of "+group, func(ctx context.Context) error {
-		return b.topic.admin.CommitAllOffsets(ctx, group, b.ends.Offsets())
+		return b.topic.admin.CommitAllOffsets(ctx, group, ends.Offsets())
 	})
 }
 
-// replay measures a consumer that reads a backlog again and again, out of the page cache.
+// replay measures consumers that each read a backlog again and again, or a cold one once.
 func replay(o Options) (Result, error) {
 	if o.backlog == 0 {
 		return nil, errors.New("replay needs -backlog")
@@ -74,12 +87,16 @@ func replay(o Options) (Result, error) {
 	}
 	readFor := func(duration time.Duration) (Result, error) {
 		began, records := time.Now(), 0
-		for ; time.Since(began) < duration; records += o.backlog {
-			if err := backlog.read(); err != nil {
+		for ; records == 0 || time.Since(began) < duration; records += o.readers * o.backlog {
+			if err := inParallel(o.readers, func(int) error { return backlog.read() }); err != nil {
 				return nil, err
 			}
 		}
 		return throughput(records, o.size, time.Since(began)), nil
+	}
+	if o.coldDir != "" {
+		emit(Result{"event": "start"})
+		return readFor(0)
 	}
 	stopTrickle, err := startTrickle(o)
 	if err != nil {

@@ -41,7 +41,9 @@ type Options struct {
 	groups     int
 	// The number of records that are written before the load starts.
 	backlog int
-	// If set, the backlog is first dropped from the page cache, on the brokers in this folder.
+	// The number of consumers that each read the whole backlog in a replay.
+	readers int
+	// If set, the backlog first leaves the caches of the brokers in this folder, and the page cache.
 	coldDir string
 	// Tiny records per second that replay writes to another topic.
 	trickle int
@@ -98,6 +100,7 @@ func parseOptions(words []string) (Options, error) {
 	commits := flags.String("commits", "auto", "when the group commits: auto or each")
 	flags.IntVar(&o.groups, "groups", 1, "number of groups that each read all records")
 	flags.IntVar(&o.backlog, "backlog", 0, "records to write first, which a consumer then catches up on")
+	flags.IntVar(&o.readers, "readers", 1, "number of consumers that each read the backlog in a replay")
 	flags.StringVar(&o.coldDir, "cold", "", "folder of the brokers whose segments leave the page cache after the backlog")
 	flags.IntVar(&o.trickle, "trickle", 0, "tiny records/s to write to another topic during a replay")
 	compression := flags.String("compression", "none", "none for random values, or lz4 or zstd for JSON")
@@ -108,8 +111,8 @@ func parseOptions(words []string) (Options, error) {
 	if err := flags.Parse(words); err != nil {
 		return o, err
 	}
-	if min(o.partitions, o.clients, o.groups, o.size) < 1 {
-		return o, errors.New("-partitions, -clients, -groups and -size must be at least 1")
+	if min(o.partitions, o.clients, o.groups, o.readers, o.size) < 1 {
+		return o, errors.New("-partitions, -clients, -groups, -readers and -size must be at least 1")
 	}
 	codec, isKnown := codecs[*compression]
 	isCompressed := *compression != "none"

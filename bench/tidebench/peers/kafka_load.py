@@ -46,7 +46,7 @@ class KafkaProtocolCluster(PeerCluster):
         self.login: list[object] = ["--credentials", data / "tls"] if is_secured else []
 
     def workload_flags(self, workload: Workload) -> list[object]:
-        cold = ["--cold", self.data] if workload.is_on_cloud else []
+        cold = ["--cold", self.data] if workload.is_cold else []
         return ["--linger", workload.linger_ms, *workload.kafka_flags(), *cold]
 
     def run_load(
