@@ -71,7 +71,7 @@ def test_a_memory_limit_lowers_the_defaults_and_doctor_reports_it(binary, tmp_pa
         with_memory_limit(2048 * MIB, binary, "server", "--print-config", *config), env=env
     )
     assert 'fetch_bytes = "64MiB"' in printed.stdout
-    assert 'tail_cache = "64MiB"' not in printed.stdout
+    assert 'tail_cache = "320MiB"' not in printed.stdout
     doctor = run(with_memory_limit(2048 * MIB, binary, "doctor", *config), env=env, check=False)
     assert "2GiB available" in doctor.stdout.replace(".0", "").replace(" GiB", "GiB")
 

@@ -63,8 +63,21 @@ async fn whole_clusters_killed_at_once_lose_nothing() {
     same_kind(Kind::All).await;
 }
 
+/// Only the journal then has the latest acked records.
+#[tokio::test(flavor = "multi_thread")]
+async fn whole_clusters_killed_with_late_entries_lose_nothing() {
+    let always = "[journal]\npartitions_min = 1";
+    let mut stage = Stage::with(3, |setup| setup.settings = always.parse().unwrap()).await;
+    stage.start_all().await;
+    stage.create_topic().await;
+    kill_repeatedly(stage, Kind::All).await;
+}
+
 async fn same_kind(kind: Kind) {
-    let mut stage = Stage::ready().await;
+    kill_repeatedly(Stage::ready().await, kind).await;
+}
+
+async fn kill_repeatedly(mut stage: Stage, kind: Kind) {
     let (load, acks) = stage.load().await;
     let witness = Witness::start(&stage.cluster.bootstrap()).await;
     for round in 0..rounds(10) {

@@ -197,7 +197,7 @@ impl Flip {
     }
 
     /// Flips a random bit in `files`. Returns `None` if it hit preallocated space after the last
-    /// entry.
+    /// entry, or the block that a running broker rewrites from memory with its next append.
     fn within(
         rng: &mut StdRng,
         files: &[(PathBuf, u64)],
@@ -207,14 +207,16 @@ impl Flip {
         let file = File::options().read(true).write(true).open(&path)?;
         let mut rest = vec![0; file.metadata()?.len().saturating_sub(at) as usize];
         file.read_exact_at(&mut rest, at)?;
-        if rest.iter().all(|byte| *byte == 0) {
+        let is_segment =
+            path.extension().is_some_and(|it| it == "log") && !path.ends_with("votes.log");
+        let is_closed = files.iter().any(|(other, _)| is_before(&path, other));
+        let is_rewritten = is_segment && !is_closed && !is_stopped;
+        let spared = if is_rewritten { 4096 - at as usize % 4096 } else { 0 };
+        if rest.iter().skip(spared).all(|byte| *byte == 0) {
             return Ok(None);
         }
         let damaged = rest[0] ^ 1 << rng.random_range(0..8);
         file.write_all_at(&[damaged], at)?;
-        let is_segment =
-            path.extension().is_some_and(|it| it == "log") && !path.ends_with("votes.log");
-        let is_closed = files.iter().any(|(other, _)| is_before(&path, other));
         let is_counted = is_segment && (!is_stopped || is_closed);
         Ok(Some(Self { path, at, bytes: (rest[0], damaged), file, is_counted }))
     }

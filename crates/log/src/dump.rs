@@ -1,11 +1,13 @@
 //! Reads a log's files offline, for inspection. It never modifies them. When it finds corruption,
 //! it reports the range and continues with the next valid entry.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 use tidelog_types::batch::Info;
 use tidelog_types::{LogIndex, RaftGroupId};
@@ -14,6 +16,7 @@ use crate::checkpoint::{Checkpoint, MalformedCheckpoint};
 use crate::disk::{self, Disk, File};
 use crate::entry::{Header, Kind};
 use crate::error::OpenError;
+use crate::journal;
 use crate::log_tail::LogTail;
 use crate::segment::{Head, HeadError, ScanError, Scanned, Scanner, torn_bytes};
 use crate::votes::{self, VoteRecord};
@@ -69,6 +72,8 @@ pub struct DumpedEntry {
     pub body_bytes: u32,
     /// Whether compaction removed records from the entry.
     pub is_compacted: bool,
+    /// Whether only the journal has the entry. See [`Segment::with_journal`].
+    pub is_late: bool,
 }
 
 impl fmt::Display for DumpedEntry {
@@ -126,6 +131,10 @@ pub struct Segment {
     /// `None` right after a corrupt range.
     log_tail: Option<LogTail>,
     ended: bool,
+    /// The journal's writes to this segment, by position.
+    journaled: BTreeMap<u64, Bytes>,
+    /// Whether the previous entry came from the journal.
+    was_late: bool,
 }
 
 /// Opens a segment file to iterate over its entries.
@@ -144,7 +153,17 @@ pub fn segment(disk: &dyn Disk, path: &Path) -> Result<Segment, OpenError> {
     let scanner = Scanner::new(Arc::clone(&file), head.generation, start, bytes, CHUNK_BYTES);
     let Head { group, generation, log_tail, merged_end } = head;
     let head = SegmentHead { group, generation, frontier: log_tail, bytes };
-    Ok(Segment { head, merged_end, file, scanner, log_tail: Some(log_tail), ended: false })
+    let (log_tail, journaled) = (Some(log_tail), BTreeMap::new());
+    Ok(Segment {
+        head,
+        merged_end,
+        file,
+        scanner,
+        log_tail,
+        ended: false,
+        journaled,
+        was_late: false,
+    })
 }
 
 /// Reads a checkpoint file.
@@ -170,6 +189,26 @@ fn corrupt(path: &Path, reason: String) -> OpenError {
 }
 
 impl Segment {
+    /// Includes the entries that the file lacks, and that the journal in the data directory `data` has.
+    /// A broker stores such entries within 30 s, or when it starts.
+    pub fn with_journal(mut self, disk: &dyn Disk, data: &Path) -> Result<Self, OpenError> {
+        self.journaled = journal::writes_to(disk, data, self.head.group, self.head.generation)?;
+        Ok(self)
+    }
+
+    /// The bytes of the journal's writes to this segment, in order.
+    pub fn journaled(&self) -> impl Iterator<Item = &Bytes> {
+        self.journaled.values()
+    }
+
+    /// Takes the next entry from the journal, if that has it.
+    fn next_late(&mut self) -> Option<Scanned> {
+        let (start, bytes) = self.journaled.range(..=self.scanner.position()).next_back()?;
+        let entry = self.scanner.over(*start, bytes.clone()).next().ok()??;
+        self.scanner.advance_to(entry.end);
+        Some(entry)
+    }
+
     /// The header of the segment file.
     #[must_use]
     pub const fn head(&self) -> &SegmentHead {
@@ -189,7 +228,10 @@ impl Segment {
         let resumes_at = self.scanner.skip_corruption(|_| true)?;
         (self.log_tail, self.ended) = (None, resumes_at.is_none());
         let SegmentHead { generation, bytes, .. } = self.head;
-        if self.ended && torn_bytes(&*self.file, generation, position, bytes)? == 0 {
+        // After the journal's entries, a recycled file has its old data without a marker.
+        if self.ended
+            && (self.was_late || torn_bytes(&*self.file, generation, position, bytes)? == 0)
+        {
             return Ok(None);
         }
         Ok(Some(Damage { position, reason, resumes_at }))
@@ -214,6 +256,7 @@ impl Segment {
             batches: entry.batches,
             body_bytes: entry.envelope.table.body_bytes(),
             is_compacted: entry.envelope.table.original.is_some(),
+            is_late: self.was_late,
         })
     }
 }
@@ -225,9 +268,19 @@ impl Iterator for Segment {
         if self.ended {
             return None;
         }
-        match self.scanner.next() {
+        let stored = self.scanner.next();
+        if matches!(stored, Ok(None) | Err(ScanError::Flaw(..)))
+            && let Some(entry) = self.next_late()
+        {
+            self.was_late = true;
+            return Some(Ok(self.check(entry)));
+        }
+        match stored {
             Ok(None) => None,
-            Ok(Some(entry)) => Some(Ok(self.check(entry))),
+            Ok(Some(entry)) => {
+                self.was_late = false;
+                Some(Ok(self.check(entry)))
+            }
             Err(ScanError::Flaw(position, flaw)) => {
                 let damage = self.damaged(position, flaw.to_string()).transpose()?;
                 Some(damage.map(Err))

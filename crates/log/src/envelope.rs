@@ -44,6 +44,7 @@ use smallvec::SmallVec;
 use tidelog_types::batch::{self, CRC_FROM, Info};
 use tidelog_types::{LogIndex, LogPosition, Offset, Term, Timestamp, canary};
 
+use crate::disk::BlockWriter;
 use crate::entry::{Header, Kind};
 use crate::wire::Reader;
 
@@ -159,8 +160,7 @@ impl Extent {
     }
 }
 
-/// A buffer that an entry's on-disk header is encoded into: either a small stack buffer, to compute
-/// a checksum, or the buffer that is written to disk.
+/// A destination of encoded bytes: a buffer in memory, or a file.
 pub(crate) trait Sink {
     fn put(&mut self, bytes: &[u8]);
 }
@@ -168,6 +168,12 @@ pub(crate) trait Sink {
 impl Sink for Vec<u8> {
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
+    }
+}
+
+impl Sink for BlockWriter<'_> {
+    fn put(&mut self, bytes: &[u8]) {
+        Self::put(self, bytes);
     }
 }
 

@@ -15,7 +15,7 @@
 //!   All Raft groups share the file, so one fsync covers many simultaneous elections.
 //! - The [`Journal`] makes small writes to many logs durable with one fsync.
 //! - A [`Flusher`](flusher::Flusher) runs the blocking writes and fsyncs on a thread pool.
-//! - The [`CacheBudget`] limits the memory that all logs use to cache recent entries.
+//! - The [`CacheBudget`] limits the memory that all logs use to [`cache`] verified entries.
 //! - A [`Disk`](disk::Disk) abstracts the file system. [`sim`] implements one in memory that can
 //!   lose power, tear writes, fail and corrupt data. [`dump`] reads the files offline.
 //!
@@ -24,8 +24,10 @@
 //! 1. [`Log::append`] derives each entry's [`Header`], caches the entry in memory and submits a
 //!    flush job. It does no I/O, so the leader can replicate an entry while writing it to its own
 //!    disk (Ongaro's thesis, section 10.2.1).
-//! 2. The flush job writes all pending entries and syncs them with one fdatasync (group commit).
-//!    If many logs have small writes, they share one fdatasync of the [`Journal`] instead.
+//! 2. The flush job writes all pending entries past the page cache, and syncs them with one
+//!    fdatasync (group commit). If many logs have small writes, they share one write and one
+//!    fdatasync of the [`Journal`] instead. Those entries are *late*: they stay in the cache, and
+//!    a later, larger write *stores* them in their segment.
 //! 3. The job calls the completion callbacks ([`Done`]) in append order, and raises the durable
 //!    mark. Only now may Raft count the entries as stored on this replica.
 //!
@@ -51,7 +53,7 @@
 //!
 //! ```text
 //! <data>/votes.log                 the votes of all Raft groups
-//! <data>/<number>.journal          copies of recent small writes, until their segments are synced
+//! <data>/<number>.journal          recent small writes, until they are synced in their segments
 //! <data>/<Raft group>/
 //!     <first index>.log            a segment: a header, then entries
 //!     <first index>.idx            its sparse index, rebuilt if it is missing or corrupt
@@ -99,6 +101,7 @@
 //!   mark, the end of the synced entries, the end of the written entries, and the end of the log.
 //! - Completion callbacks run in append order, after the fsync that covers their entries, unless
 //!   the sync is deferred.
+//! - The cache never evicts an entry that is not stored in its segment.
 //! - Every byte read from disk is verified against a CRC before it is served. Corrupt bytes cause
 //!   an error, never a panic.
 //! - The lock on a log's in-memory state is never held during I/O.

@@ -382,15 +382,11 @@ async fn a_new_leader_trims_expired_segments_in_its_first_round() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_leader_keeps_records_in_the_page_cache() {
+async fn every_replica_writes_past_the_page_cache() {
     let cluster = Cluster::simulated(3, Timings::Patient).await;
     for sequence in 0..6 {
         cluster.produce(sequence, &["x".repeat(512 << 10)]).await;
     }
-    // On a busy machine, a second election can replace the first leader right after the start.
-    let leader = cluster.leader().await;
-    let uncaches = |id: &NodeId| cluster.worlds[id].sim.as_ref().unwrap().uncached_bytes() > 0;
-    until("both followers have", || cluster.ids().iter().all(|id| *id == leader || uncaches(id)))
-        .await;
-    assert!(!uncaches(&leader));
+    let written = |id: &NodeId| cluster.worlds[id].sim.as_ref().unwrap().direct_bytes();
+    until("all have the records", || cluster.ids().iter().all(|id| written(id) > 3 << 20)).await;
 }

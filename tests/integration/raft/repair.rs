@@ -171,8 +171,11 @@ async fn corruption_that_a_reader_finds_is_repaired_immediately() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_with_a_corrupt_active_segment_is_quarantined_and_repaired() {
     let (mut cluster, count) = written().await;
-    for id in cluster.ids() {
-        let file = segments(&cluster, id).pop().unwrap();
+    let term = |cluster: &Cluster, id| cluster.partition(id).leadership().borrow().term;
+    let (mut ids, leader) = (cluster.ids(), cluster.leader().await);
+    ids.sort_by_key(|id| *id == leader);
+    for id in ids {
+        let (file, before) = (segments(&cluster, id).pop().unwrap(), term(&cluster, id));
         flip(&cluster, id, &file);
         let mut outs = cluster.running[&id].node.quarantine_requests().unwrap();
         let report = scrub(&cluster, id).await;
@@ -180,8 +183,9 @@ async fn a_replica_with_a_corrupt_active_segment_is_quarantined_and_repaired() {
         let out = timeout(TIMEOUT, outs.recv()).await.unwrap().unwrap();
         assert_eq!(out.group, cluster.group);
         let copied = cluster.quarantine(id).await;
-        assert!(copied.entries > 0, "{id}: {copied:?}");
         let all = cluster.read(id, Offset(count as u64)).await;
+        // A new leader's first entry rewrites the last block from memory, which repairs it too.
+        assert!(copied.entries > 0 || term(&cluster, id) > before, "{id}: {copied:?}");
         assert_eq!(all, records(count), "on node {id}");
     }
     goes_on(&cluster, count).await;

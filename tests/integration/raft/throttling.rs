@@ -76,23 +76,24 @@ async fn a_throttled_partition_has_one_entry_in_flight_and_loses_nothing() {
 #[tokio::test]
 async fn disk_reads_are_throttled_during_foreground_writes() {
     let mut cluster = Cluster::simulated(1, Timings::Usual).await;
-    for sequence in 0..4 {
+    for sequence in 0..6 {
         cluster.produce(sequence, &heavy()).await;
     }
     // Restart to empty the cache.
     cluster.kill(NODE).await;
     cluster.restart(NODE).await;
     let stored = cluster.partition(cluster.leader().await);
-    let read = async || {
+    let read = async |from| {
         let mut pause = ReadPause::default();
-        let read = stored.read_shared(&mut pause, Offset::ZERO, 1 << 20).await.unwrap();
+        let read = stored.read_shared(&mut pause, Offset(from), 1 << 20).await.unwrap();
         (read.len(), pause != ReadPause::default())
     };
-    assert_eq!(read().await, (3, false));
+    assert_eq!(read(0).await, (3, false));
 
     let (quiet, began) = (neighbour(&cluster).await, Instant::now());
     write_lightly(&quiet, 0).await;
-    assert!(read().await == (1, true) || began.elapsed() >= LIGHT_FOR);
+    assert_eq!(read(0).await, (3, false), "the cache has kept the first read");
+    assert!(read(3).await == (1, true) || began.elapsed() >= LIGHT_FOR);
 }
 
 /// Otherwise a busy partition on slow disks would never be trimmed.

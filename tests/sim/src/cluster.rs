@@ -313,6 +313,10 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Config {
     settings.raft.bootstrap_wait = Some(Span::ms(0));
     // Brokers use the journal always, only while several partitions are written, or never.
     settings.journal.partitions_min = (id + plan.brokers + plan.partitions) % 3;
+    // A small cache evicts all the time, and makes the logs store their late entries early.
+    if (id + plan.partitions).is_multiple_of(2) {
+        settings.storage.tail_cache = ByteSize(16 << 10);
+    }
     if let Some(estate) = &plan.estate {
         settings.replicas.respread_after = Span(estate.stable_for);
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tidelog_log::disk::{Disk, File, Measurement, Open};
+use tidelog_log::disk::{Disk, File, Measurement, Open, Route};
 use tidelog_log::sim::{CrashPlan, Fault, Image, SimDisk};
 
 use crate::invariants::copies_keep_the_reserve::COPIED;
@@ -310,7 +310,7 @@ impl Disk for TracedDisk {
             Open::Create => {
                 self.change(&what, path, || self.take_inode().and_then(|()| opened()))?
             }
-            Open::Write | Open::Read => self.done(&what, path, opened())?,
+            Open::Write | Open::Read | Open::Device => self.done(&what, path, opened())?,
         };
         Ok(Arc::new(TracedFile { file, path: path.to_owned(), disk: self.clone() }))
     }
@@ -373,17 +373,13 @@ impl TracedFile {
     ) -> io::Result<T> {
         self.disk.change(what, &self.path, change)
     }
-}
 
-impl File for TracedFile {
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let read = self.file.read_at(buffer, position);
-        let digest = Digest(&[IoSlice::new(&buffer[..read.as_ref().copied().unwrap_or_default()])]);
-        self.disk.done(format_args!("read @{position} {digest}"), &self.path, read)
-    }
-
-    fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        let write = || self.file.write_at(slices, position);
+    fn write(
+        &self,
+        slices: &[IoSlice<'_>],
+        position: u64,
+        write: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
         self.change(format_args!("write @{position} {}", Digest(slices)), write)?;
         let end = position + slices.iter().map(|slice| slice.len() as u64).sum::<u64>();
         let (node, path) = (&self.disk.node, self.path.display());
@@ -398,6 +394,28 @@ impl File for TracedFile {
             self.disk.trace.line(format_args!("disk name=\"{node}\" {OVERWRITTEN} {path}"));
         }
         Ok(())
+    }
+}
+
+impl File for TracedFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let read = self.file.read_at(buffer, position);
+        let digest = Digest(&[IoSlice::new(&buffer[..read.as_ref().copied().unwrap_or_default()])]);
+        self.disk.done(format_args!("read @{position} {digest}"), &self.path, read)
+    }
+
+    fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.write(slices, position, || self.file.write_at(slices, position))
+    }
+
+    fn write_blocks(&self, blocks: &[u8], position: u64, route: Route) -> io::Result<()> {
+        self.write(&[IoSlice::new(blocks)], position, || {
+            self.file.write_blocks(blocks, position, route)
+        })
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.change(format_args!("allocate {range:?}"), || self.file.allocate(range.clone()))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -419,9 +437,5 @@ impl File for TracedFile {
 
     fn links(&self) -> io::Result<u64> {
         self.file.links()
-    }
-
-    fn uncache(&self, range: Range<u64>) {
-        self.file.uncache(range);
     }
 }

@@ -148,11 +148,12 @@ fn marks(image: &Image) -> BTreeMap<RaftGroupId, LogIndex> {
     live.map(|(group, record)| (group, record.mark)).collect()
 }
 
-/// The end of the last segment that has a header.
+/// The end of the last segment that has a header, with the entries that only the journal has.
 fn log_end(image: &Image, group: RaftGroupId) -> Option<LogIndex> {
     let disk = SimDisk::of(image.clone());
     let paths = segments(image, &Path::new(DATA_DIR).join(group.to_string()));
     let last = paths.iter().rev().find_map(|path| dump::segment(&disk, path).ok())?;
+    let last = last.with_journal(&disk, Path::new(DATA_DIR)).ok()?;
     let first = last.head().frontier.next_index();
     Some(first.plus(last.map_while(|entry| entry.ok()?.ok()).count() as u64))
 }

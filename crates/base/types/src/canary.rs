@@ -144,11 +144,13 @@ pub enum Canary {
     StalledCopyKept,
     /// A replica that is still being copied counts towards the replication factor.
     LearnerCountsAsReplica,
+    /// The cache evicts an entry that only the journal has.
+    LateEntryEvicted,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 64] = [
+    pub const ALL: [Self; 65] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -213,6 +215,7 @@ impl Canary {
         Self::TornTailTimesOut,
         Self::StalledCopyKept,
         Self::LearnerCountsAsReplica,
+        Self::LateEntryEvicted,
     ];
 
     /// Finds a bug by name, ignoring case.

@@ -26,6 +26,8 @@ struct SegmentView {
     next_offset: u64,
     generation: String,
     entry_count: u64,
+    /// How many of the entries are only in the broker's journal so far.
+    journal_only_count: u64,
     record_count: u64,
     whole: bool,
     damage: Vec<DamageView>,
@@ -89,7 +91,13 @@ const COLUMNS: &[Column] = &[
 ];
 
 pub(super) fn run(globals: &Globals, file: &Path, verify: bool) -> Result<ExitCode, Failure> {
-    let segment = dump::segment(&OsDisk, file).map_err(|error| super::not_opened(&error))?;
+    let mut segment = dump::segment(&OsDisk, file).map_err(|error| super::not_opened(&error))?;
+    // A segment that was copied out of its data directory has no journal.
+    let data = file.parent().unwrap_or(file).join("..");
+    if data.join("votes.log").exists() {
+        segment =
+            segment.with_journal(&OsDisk, &data).map_err(|error| super::not_opened(&error))?;
+    }
     let mut view = SegmentView::new(file, &segment);
     let mut entries = Vec::new();
     for found in segment {
@@ -133,6 +141,7 @@ impl SegmentView {
             next_offset: frontier.next_offset.0,
             generation: format!("{:016x}", head.generation),
             entry_count: 0,
+            journal_only_count: 0,
             record_count: 0,
             whole: true,
             damage: Vec::new(),
@@ -142,6 +151,7 @@ impl SegmentView {
 
     fn count(&mut self, entry: &DumpedEntry) {
         self.entry_count += 1;
+        self.journal_only_count += u64::from(entry.is_late);
         self.record_count += u64::from(entry.header.offsets_taken);
         self.next_offset = entry.header.next_offset().0;
     }
@@ -160,6 +170,12 @@ impl SegmentView {
         }
         if let Some(entries) = &self.entries {
             page = page.table(COLUMNS, entries.iter().map(|entry| entry.cells(zone)));
+        }
+        if self.journal_only_count > 0 {
+            page = page.sentence(format!(
+                "entries that only the journal has so far: {}",
+                self.journal_only_count
+            ));
         }
         for damage in &self.damage {
             page = page.verdict(false, damage.sentence());

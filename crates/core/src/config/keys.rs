@@ -363,7 +363,7 @@ keys! {
     "storage.read_percent": u32 = storage.read_percent in "1" to "100";
     "The percentage of time that fetch streams together may spend reading from disk while the broker receives small, latency-sensitive writes. Reads from the page cache don't count, and 100 disables this throttle. Each stream may still read twice as fast as its partition grows, so that it can catch up. A low value slows consumers that read old data, and a high one delays acks to producers."
     "storage.tail_cache": ByteSize = storage.tail_cache in "1MiB" to "64GiB";
-    "The size of the in-memory cache of the last two minutes' entries, across all partitions. If it is too small, consumers and followers read from disk. A higher value uses more memory."
+    "The size of the in-memory cache of the entries that were written or read in the last two minutes, across all partitions. It takes the place of the page cache for recent records. Followers use at most a quarter. If it is too small, consumers and followers read from disk. A higher value uses more memory."
     "storage.commands_segment": ByteSize = storage.commands_segment in "4KiB" to "1GiB";
     "The segment size of the metadata log and the group coordinators' logs. Each new segment starts with a snapshot. A small value causes frequent snapshots, and a large one slows startup."
     "storage.free_min": ByteSize = storage.free_min in "0B" to "1024GiB";
@@ -383,7 +383,7 @@ keys! {
     "storage.compact_keys": ByteSize = storage.compact_keys in "1MiB" to "16GiB";
     "The memory for the table of record keys that log compaction builds, including overhead. Keys that do not fit are sorted in a temporary file in the partition's directory. A higher value uses more memory."
     "journal.partitions_min": u32 = journal.partitions_min in "0" to "1000000";
-    "While at least this many partitions on the broker get small writes within a second, those writes share one fsync of a journal file, and their segments are synced later. 0 disables the journal. With a low value, data is written twice for no gain. With a high one, many active partitions overload the broker with fsyncs."
+    "While at least this many partitions on the broker get small writes within a second, those writes share one write and one fsync of a journal file, and reach their segments later. 0 disables the journal. With a low value, data is written twice for no gain. With a high one, many active partitions overload the broker with fsyncs."
     "replicas.move_rate_max": ByteSize = replicas.move_rate_max in "0B" to "10GiB";
     "The maximum rate at which this broker sends data to new replicas, in bytes per second, or 0 for no limit. If this is below the produce rate, new replicas never catch up and reassignments never finish. If it is too high, producers and consumers see more latency."
     "replicas.rebuild_after": Span = replicas.rebuild_after in "0ms" to "365d";

@@ -157,11 +157,11 @@ mod tests {
     #[test]
     fn a_configured_budget_keeps_its_value_even_if_that_is_the_default() {
         let given = [
-            ("TIDELOG_STORAGE_TAIL_CACHE", "64MiB"),
+            ("TIDELOG_STORAGE_TAIL_CACHE", "320MiB"),
             ("TIDELOG_LIMITS_IN_FLIGHT_BYTES_PER_PARTITION", "48MiB"),
         ];
         let (settings, _) = load(256, &given);
-        assert_eq!(settings.storage.tail_cache, ByteSize::mib(64));
+        assert_eq!(settings.storage.tail_cache, ByteSize::mib(320));
         assert_eq!(settings.limits.in_flight_bytes, ByteSize::mib(48));
         assert_eq!(settings.limits.fetch_bytes, ByteSize::mib(4));
     }

@@ -152,7 +152,7 @@ impl Default for Config {
                 read_threads: 4,
                 read_rate_max: ByteSize(0),
                 read_percent: bulk.read_percent,
-                tail_cache: ByteSize::mib(64),
+                tail_cache: ByteSize::mib(320),
                 commands_segment: ByteSize::mib(4),
                 free_min: ByteSize::mib(512),
                 clean_every: Span::ms(10_000),

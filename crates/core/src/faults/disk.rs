@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use tidelog_log::disk::{Disk, File, Measurement, Open, Source};
+use tidelog_log::disk::{Disk, File, Measurement, Open, Route, Source};
 use tidelog_types::failpoint::{self, Phase};
 
 use super::Faults;
@@ -49,7 +49,7 @@ impl Disk for FaultyDisk {
         let opened = || self.disk.open(path, open);
         let file = match open {
             Open::Create => self.faults.step(target, "create", opened)?,
-            Open::Write | Open::Read => opened()?,
+            Open::Write | Open::Read | Open::Device => opened()?,
         };
         Ok(Arc::new(FaultyFile { file, target, faults: Arc::clone(&self.faults) }))
     }
@@ -145,6 +145,22 @@ impl File for FaultyFile {
         })
     }
 
+    fn write_blocks(&self, blocks: &[u8], position: u64, route: Route) -> io::Result<()> {
+        self.faults.step(self.target, "write", || {
+            if let Some(site) = failpoint::due(self.target.name(), "write", Phase::Half) {
+                // The blocks start with old bytes and end with zeros, so their middle may be either.
+                let torn = blocks.iter().rposition(|byte| *byte != 0).unwrap_or_default();
+                self.file.write_at(&[IoSlice::new(&blocks[..torn])], position)?;
+                failpoint::die(site);
+            }
+            self.file.write_blocks(blocks, position, route)
+        })
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.file.allocate(range)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.sync(|| self.file.sync_data())
     }
@@ -163,9 +179,5 @@ impl File for FaultyFile {
 
     fn links(&self) -> io::Result<u64> {
         self.file.links()
-    }
-
-    fn uncache(&self, range: Range<u64>) {
-        self.file.uncache(range);
     }
 }

@@ -1,6 +1,6 @@
 //! Derives a broker's maximum memory use and open files from its limits.
 
-use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
+use tidelog_log::cache::UNSTORED_BYTES_MAX;
 use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 use tidelog_text::Endpoint;
 
@@ -106,8 +106,7 @@ fn tls_bytes(settings: &Config) -> u64 {
 pub fn memory_bytes_max(config: &Config) -> u64 {
     let limits = &config.limits;
     MEMORY_BASE
-        + config.storage.tail_cache.0
-        + UNFLUSHED_BYTES_MAX
+        + config.storage.tail_cache.0.max(UNSTORED_BYTES_MAX)
         + IN_FLIGHT_COPIES * limits.in_flight_bytes.0
         + FETCH_COPIES * limits.fetch_bytes.0
         + limits.receive_bytes.0

@@ -1,8 +1,10 @@
 //! The file system interface of the log. Tests and simulations replace it to inject faults.
 
+mod blocks;
 mod bounded;
 mod lock;
 mod os;
+mod os_file;
 mod page_cache;
 mod timed;
 
@@ -12,6 +14,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+pub(crate) use blocks::BlockWriter;
+pub use blocks::{BLOCK_BYTES, Route};
 pub use bounded::BoundedDisk;
 pub use lock::{DataLock, LockError};
 pub use os::OsDisk;
@@ -32,6 +36,8 @@ pub enum Open {
     Write,
     /// Open an existing file read-only.
     Read,
+    /// Like `Read`, but reads bypass the page cache, and so show what the device holds.
+    Device,
 }
 
 /// The file system operations that the log uses.
@@ -127,6 +133,14 @@ pub trait File: Send + Sync + Debug {
     /// Writes all the slices consecutively. After an error, any part may have been written.
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()>;
 
+    /// Like [`File::write_at`], for whole blocks. The address, the length and the position of
+    /// `blocks` must be multiples of [`BLOCK_BYTES`].
+    fn write_blocks(&self, blocks: &[u8], position: u64, route: Route) -> io::Result<()>;
+
+    /// Extends the file over `range`, which starts at its end, and reserves the disk space. The new
+    /// bytes read as zeros. After an error, the file may have grown by any part of `range`.
+    fn allocate(&self, range: Range<u64>) -> io::Result<()>;
+
     /// Makes the file's data and length durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
 
@@ -141,9 +155,6 @@ pub trait File: Send + Sync + Debug {
 
     /// The number of hard links to the file.
     fn links(&self) -> io::Result<u64>;
-
-    /// Hints that the page cache may drop this range, which is synced and will not be read soon.
-    fn uncache(&self, range: Range<u64>);
 
     /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
@@ -184,7 +195,13 @@ fn retry_on_eio<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 
 /// Opens a file read-only, retrying once on EIO.
 pub(crate) fn open_to_read(disk: &dyn Disk, path: &Path) -> io::Result<Arc<dyn File>> {
-    retry_on_eio(|| disk.open(path, Open::Read))
+    open_by(disk, path, Route::PageCache)
+}
+
+/// Like [`open_to_read`], for reads that take `route`.
+pub(crate) fn open_by(disk: &dyn Disk, path: &Path, route: Route) -> io::Result<Arc<dyn File>> {
+    let open = if route == Route::Direct { Open::Device } else { Open::Read };
+    retry_on_eio(|| disk.open(path, open))
 }
 
 /// Calls [`File::read_at`], retrying once on EIO.
@@ -219,9 +236,17 @@ pub fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 /// The file cannot be opened or read.
 pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let file = open_to_read(disk, path)?;
+    read_start(&*open_to_read(disk, path)?, bytes_max)
+}
+
+/// Like [`read_all`], by `route`.
+pub(crate) fn read_all_by(disk: &dyn Disk, path: &Path, route: Route) -> io::Result<Vec<u8>> {
+    read_start(&*open_by(disk, path, route)?, u64::MAX)
+}
+
+fn read_start(file: &dyn File, bytes_max: u64) -> io::Result<Vec<u8>> {
     let wanted = file.len()?.min(bytes_max);
-    read_new(&*file, usize::try_from(wanted).map_err(io::Error::other)?, 0)
+    read_new(file, usize::try_from(wanted).map_err(io::Error::other)?, 0)
 }
 
 /// Reads `range` of a file and writes it back unchanged, so that the next fsync writes it to disk.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Disk, File, Measurement, Open, Source};
+use super::{Disk, File, Measurement, Open, Route, Source};
 use crate::Histogram;
 
 /// A disk that records the latency of every file and directory sync.
@@ -37,7 +37,7 @@ impl Disk for TimedDisk {
         let file = self.disk.open(path, open)?;
         Ok(match open {
             // A read-only file is never synced, so it needs no wrapper that measures fsyncs.
-            Open::Read => file,
+            Open::Read | Open::Device => file,
             Open::Create | Open::Write => {
                 Arc::new(TimedFile { file, syncs: Arc::clone(&self.syncs) })
             }
@@ -108,6 +108,14 @@ impl File for TimedFile {
         self.file.write_at(slices, position)
     }
 
+    fn write_blocks(&self, blocks: &[u8], position: u64, route: Route) -> io::Result<()> {
+        self.file.write_blocks(blocks, position, route)
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.file.allocate(range)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         timed(&self.syncs, || self.file.sync_data())
     }
@@ -126,10 +134,6 @@ impl File for TimedFile {
 
     fn links(&self) -> io::Result<u64> {
         self.file.links()
-    }
-
-    fn uncache(&self, range: Range<u64>) {
-        self.file.uncache(range);
     }
 }
 

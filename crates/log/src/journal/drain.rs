@@ -1,16 +1,17 @@
-//! Draining the journal: syncing the segments that depend on its files, and emptying the files.
+//! Draining the journal: storing and syncing its entries in their segments, and emptying its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use tidelog_types::{CollectTree, RaftGroupId};
+use tidelog_types::RaftGroupId;
 use tracing::{error, warn};
 
 use super::file::Writer;
 use super::{Journal, PAUSE_TICKS, lock, replay, scan};
 use crate::flusher::FlushJob;
+use crate::full_disk::Failure;
 use crate::log::{Log, SegmentSync};
 
 /// A journal file, and the logs that have writes in it.
@@ -29,6 +30,18 @@ pub(crate) struct Member {
     pub(crate) group: RaftGroupId,
     pub(crate) log: Weak<Log>,
     pub(crate) sync: Arc<SegmentSync>,
+}
+
+impl Member {
+    /// Stores the log's late entries. Returns `false` if they must be restored from the journal,
+    /// because the log has stopped. On a full disk the log keeps running, so that is an error.
+    fn store(&self) -> io::Result<bool> {
+        let Some(log) = self.log.upgrade() else { return Ok(!self.sync.has_late()) };
+        match log.store_late() {
+            Err(Failure::Full(err)) => Err(err),
+            stored => Ok(stored.is_ok()),
+        }
+    }
 }
 
 impl JournalFile {
@@ -62,7 +75,7 @@ impl FlushJob for DrainJob {
 }
 
 impl Journal {
-    /// Syncs all segments that have entries in the journal, and empties or deletes the journal's
+    /// Stores and syncs the journal's entries in their segments, and empties or deletes the journal's
     /// files. Writes that are journaled in the meantime go to another file. Blocks.
     ///
     /// # Errors
@@ -80,8 +93,12 @@ impl Journal {
             return Ok(());
         }
         let members = files.iter().flat_map(|file| file.members.values());
-        let failed: BTreeSet<_> =
-            members.filter(|member| !self.sync(member)).map(|member| member.group).collect_tree();
+        let mut failed = BTreeSet::new();
+        // Write all segments before syncing any, so that the file system commits its metadata once.
+        for member in members.clone() {
+            failed.extend((!member.store()?).then_some(member.group));
+        }
+        failed.extend(members.filter(|member| !self.sync(member)).map(|member| member.group));
         let mut paths: Vec<_> = files.iter().map(|file| file.path.clone()).collect();
         if !failed.is_empty() {
             self.restore(&paths, &failed)?;
@@ -110,20 +127,21 @@ impl Journal {
     /// Drains the journal if it has writes of this Raft group. Call this before changing bytes that
     /// a log has written, or a replay would bring the old bytes back. Blocks.
     pub(crate) fn release(&self, group: RaftGroupId) -> io::Result<()> {
-        let is_member = self.state().files.iter().any(|file| file.members.contains_key(&group));
-        if is_member { self.drain() } else { Ok(()) }
+        if self.has_writes_of(group) { self.drain() } else { Ok(()) }
     }
 
-    /// Closes the segment of a deleted log, which would otherwise keep its file descriptor and its disk
-    /// space until the next drain. Blocks.
-    pub(crate) fn close_deleted(&self, group: RaftGroupId) {
-        let members = Vec::from_iter(
-            self.state().files.iter().filter_map(|file| file.members.get(&group).cloned()),
-        );
-        for member in members {
-            // The next drain sees a failure again, and handles it.
-            let _ = member.sync.sync_journaled(&self.stats);
+    /// Forgets a deleted log, whose segment would otherwise keep its file descriptor and its disk space
+    /// until the next drain. Blocks.
+    pub(crate) fn forget(&self, group: RaftGroupId) {
+        if self.has_writes_of(group) {
+            // A running drain must not restore this Raft group once it has a new log.
+            let _one = lock(&self.drain_lock);
+            self.state().files.iter_mut().for_each(|file| drop(file.members.remove(&group)));
         }
+    }
+
+    fn has_writes_of(&self, group: RaftGroupId) -> bool {
+        self.state().files.iter().any(|file| file.members.contains_key(&group))
     }
 
     /// Submits a job that drains the journal, unless one is queued or running.
@@ -133,8 +151,8 @@ impl Journal {
         }
     }
 
-    /// Verifies the file that is being written. If it is corrupt, drains the journal, which needs
-    /// only the page cache, and returns a description of the corruption. Blocks.
+    /// Verifies the file that is being written. If it is corrupt, drains the journal, which takes
+    /// the entries from memory, and returns a description of the corruption. Blocks.
     ///
     /// # Errors
     /// The disk failed.
@@ -171,8 +189,8 @@ impl Journal {
         synced.is_ok()
     }
 
-    /// Restores the logs whose fsync failed. The kernel may have dropped their unwritten pages, so
-    /// the data must be written again before another fsync means anything.
+    /// Restores the logs that stopped with late entries, or whose fsync failed. The kernel may have
+    /// dropped the unwritten data, so it must be written again before another fsync means anything.
     fn restore(&self, paths: &[PathBuf], groups: &BTreeSet<RaftGroupId>) -> io::Result<()> {
         let mut existing = Vec::new();
         for path in paths {

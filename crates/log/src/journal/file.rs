@@ -1,13 +1,13 @@
 //! Writing one journal file.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tidelog_types::canary;
 
-use super::frame::{self, BLOCK_BYTES, Frame, Generation, Place};
-use crate::disk::{Disk, File, Open};
+use super::frame::{self, Frame, Generation, Place};
+use crate::disk::{BLOCK_BYTES, BlockWriter, Disk, File, Open, Route};
 
 /// The file name extension of journal files.
 const EXTENSION: &str = ".journal";
@@ -91,14 +91,18 @@ impl Writer {
         let next_block = self.fingerprints.get(end as usize / BLOCK_BYTES).copied();
         let next_block = next_block.unwrap_or_else(|| frame::fingerprint(&[]));
         let place = Place { position: self.end, generation: self.generation, next_block };
-        let [head, mut rest] = frame.finish(place);
+        let [head, rest] = frame.finish(place);
+        let mut blocks = BlockWriter::new(&*self.file, self.end, Route::Direct);
+        blocks.put(&head);
+        blocks.put(&rest);
+        if !self.is_reusable() && end > self.file_end && bytes <= PREALLOCATING_FRAME_BYTES_MAX {
+            blocks.pad_to(end + self.end.min(PREALLOCATE_BYTES_MAX));
+        }
+        self.file_end = self.file_end.max(blocks.position());
+        blocks.finish()?;
         if self.is_reusable() {
             self.note_fingerprints(&head, &rest);
-        } else if end > self.file_end && bytes <= PREALLOCATING_FRAME_BYTES_MAX {
-            rest.resize(rest.len() + self.end.min(PREALLOCATE_BYTES_MAX) as usize, 0);
         }
-        self.file_end = self.file_end.max(self.end + (head.len() + rest.len()) as u64);
-        self.file.write_at(&[IoSlice::new(&head), IoSlice::new(&rest)], self.end)?;
         if !canary!(AckBeforeFsync) {
             self.file.sync_data()?;
         }

@@ -43,6 +43,7 @@ use std::num::NonZeroU64;
 
 use tidelog_types::{LogIndex, RaftGroupId};
 
+use crate::disk::BLOCK_BYTES;
 use crate::wire::Reader;
 
 /// The newest format version that this build reads and writes.
@@ -53,9 +54,6 @@ const SINGLE_USE_FORMAT: u32 = 1;
 
 /// The generation of a file of format 2.
 pub(super) type Generation = NonZeroU64;
-
-/// Frames start at multiples of this size.
-pub(super) const BLOCK_BYTES: usize = 4096;
 
 /// The size at which a frame takes no more writes. A larger frame delays its first write longer.
 const BYTES_TARGET: usize = 1024 * 1024;
@@ -121,23 +119,15 @@ impl Frame {
         self.writes.len() >= BYTES_TARGET
     }
 
-    /// Adds a write of `bytes` bytes, which consists of `slices`.
-    pub(crate) fn push<'a>(
-        &mut self,
-        to: Destination,
-        bytes: u64,
-        slices: impl Iterator<Item = &'a [u8]>,
-    ) {
+    /// Adds a write, whose data `encode` appends to the buffer.
+    pub(crate) fn push(&mut self, to: Destination, encode: impl FnOnce(&mut Vec<u8>)) {
         assert!(!to.group.topic.is_internal(), "only partitions use the journal");
         self.groups.push(to.group);
-        put_write_header(&mut self.writes, to, bytes as usize);
         let start = self.writes.len();
-        slices.for_each(|slice| self.writes.extend_from_slice(slice));
-        assert_eq!(
-            (self.writes.len() - start) as u64,
-            bytes,
-            "a write has the size that it states"
-        );
+        put_write_header(&mut self.writes, to, 0);
+        encode(&mut self.writes);
+        let bytes = (self.writes.len() - start - WRITE_HEADER_BYTES) as u32;
+        self.writes[start + GROUP_BYTES..][..4].copy_from_slice(&bytes.to_be_bytes());
     }
 
     /// The size of the finished frame, with its padding.

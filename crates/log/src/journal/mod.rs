@@ -4,15 +4,16 @@
 //! kilobytes, and the kernel's work for these calls limits the broker. The journal is a physical
 //! redo log that takes their place:
 //!
-//! 1. A [round] writes each waiting log's entries to its segment, without syncing it.
-//! 2. The round appends a copy of all those bytes to the journal file, and syncs that file. The
-//!    entries are now durable, and their callbacks run.
-//! 3. Once the file has saved enough fsyncs, and at least every 30 seconds, a [drain] syncs the
-//!    segments and empties the file. A later round reuses it, because syncing a file that grows
-//!    costs more, and so does filling it with zeros first.
+//! 1. A [round] appends the entries of all waiting logs to the journal file, and syncs that file.
+//!    The entries are now durable, and their callbacks run.
+//! 2. The entries are *late*: they stay in the cache, until one large write stores them in their
+//!    segment.
+//! 3. Once the file has saved enough fsyncs, and at least every 30 seconds, a [drain] stores the
+//!    remaining entries, syncs the segments and empties the file. A later round reuses it, because
+//!    syncing a file that grows costs more, and so does filling it with zeros first.
 //!
-//! After a crash, a [replay] writes the copies to the segments again before any log is
-//! opened. So readers, recovery and repair see only segments, and never read the journal.
+//! After a crash, even of the process alone, a [replay] writes the journal's entries to the segments
+//! before any log is opened. So readers, recovery and repair never read the journal.
 //!
 //! The journal is an optimization that a log can do without at any time. A log syncs its own
 //! segment if its write is large, if it has other work such as a roll, if few logs are active, or
@@ -20,13 +21,13 @@
 //!
 //! # Invariants
 //!
-//! - A journal file is emptied or deleted only after the segments of all its writes are synced.
+//! - A journal file is emptied or deleted only after all its writes are synced in their segments.
 //! - The journal never holds bytes that differ from those in the segment: a log drains the journal
 //!   before it truncates a segment.
 //! - So the order in which files are replayed does not matter.
 //! - A frame is synced before the next is written.
 //!
-//! Lock order: a log's flush lock, `drain_lock`, `writer`, `state`. A round holds the flush locks
+//! Lock order: a log's flush lock, `drain_lock`, then a log's store lock or `writer`, `state`. A round holds the flush locks
 //! of many logs, but never waits for one.
 
 mod drain;
@@ -48,6 +49,7 @@ pub(crate) use self::drain::Member;
 use self::file::Writer;
 use self::frame::Generation;
 pub(crate) use self::frame::{Destination, FORMAT, Frame};
+pub(crate) use self::replay::writes_to;
 use self::round::Rounds;
 use crate::disk::Disk;
 use crate::error::OpenError;

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use tidelog_types::RaftGroupId;
 
-use super::frame::{self, BLOCK_BYTES, Destination, FORMAT, FrameError, Generation};
-use crate::disk::{self, Disk, File};
+use super::frame::{self, Destination, FORMAT, FrameError, Generation};
+use crate::disk::{self, BLOCK_BYTES, Disk, File};
 use crate::error::OpenError;
 
 /// The parts of a journal file that are unreadable, or are neither unused nor a valid frame. Unused

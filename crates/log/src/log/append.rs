@@ -44,7 +44,10 @@ impl Log {
         let mut done = Some(done);
         let appended = self.try_append(inspect, entries, &mut done);
         match &appended {
-            Ok(_) => self.submit_entries(),
+            Ok(_) => {
+                self.submit_entries();
+                self.config.cache.make_room();
+            }
             Err(err) => {
                 if let Some(done) = done {
                     done(Err(as_io(err)));
@@ -96,6 +99,7 @@ impl Log {
             cost += state.cache_entry(entry, body, placed, segment_bytes);
         }
         self.config.cache.take(cost);
+        self.config.cache.pin(cost);
         state.assert_invariants();
         // The flush that covers these entries calls `done`. Until then, they are only in memory.
         state.done.extend(done.take());
@@ -160,8 +164,8 @@ impl State {
         let position = self.fill;
         self.fill += bytes;
         self.log_tail = header.log_tail();
-        let cached =
-            CachedEntry { header, batches, table: body.table, body: entry.body, position, begins };
+        let (table, body, synced_end) = (body.table, entry.body, self.synced_end);
+        let cached = CachedEntry { header, batches, table, body, position, begins, synced_end };
         let cost = cached.cost();
         self.cached.push_back(cached);
         cost

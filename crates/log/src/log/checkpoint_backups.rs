@@ -12,7 +12,7 @@ use tidelog_types::LogIndex;
 use super::state::State;
 use super::{Log, lock};
 use crate::checkpoint::Checkpoint;
-use crate::disk::{self, Disk};
+use crate::disk::{self, Disk, Route};
 use crate::error::Error;
 use crate::segment::Segment;
 
@@ -86,6 +86,7 @@ pub(super) fn restore(segment: &Segment, disk: &dyn Disk) -> io::Result<bool> {
 }
 
 fn is_checkpoint_of(segment: &Segment, disk: &dyn Disk, path: &Path) -> bool {
-    let decoded = disk::read_all(disk, path).map(|bytes| Checkpoint::decode(&bytes.into()));
+    let read = disk::read_all_by(disk, path, Route::Direct);
+    let decoded = read.map(|bytes| Checkpoint::decode(&bytes.into()));
     matches!(decoded, Ok(Ok(checkpoint)) if checkpoint.frontier == segment.head.log_tail)
 }

@@ -10,7 +10,7 @@ use super::flush::DiskFull;
 use super::state::State;
 use super::{Log, file_name};
 use crate::checkpoint::Checkpoint;
-use crate::disk;
+use crate::disk::{self, Route};
 use crate::error::Error;
 use crate::full_disk::Failure;
 use crate::log_tail::LogTail;
@@ -105,8 +105,16 @@ impl Log {
     /// [`Error::Gone`] if the segment was purged or its checkpoint removed, [`Error::Corrupt`] or
     /// [`Error::Io`].
     pub fn checkpoint_at(&self, index: LogIndex) -> Result<Checkpoint, Error> {
+        self.read_checkpoint(index, Route::PageCache)
+    }
+
+    pub(super) fn read_checkpoint(
+        &self,
+        index: LogIndex,
+        route: Route,
+    ) -> Result<Checkpoint, Error> {
         let path = self.dir.join(file_name(index, "start"));
-        let bytes = match disk::read_all(&*self.env.disk, &path) {
+        let bytes = match disk::read_all_by(&*self.env.disk, &path, route) {
             Ok(bytes) => Bytes::from(bytes),
             Err(err)
                 if err.kind() == io::ErrorKind::NotFound

@@ -135,7 +135,7 @@ impl Log {
         }
         let noted = env.votes.delete_now(group);
         noted.map_err(OpenError::failed("update votes.log for the deletion of", dir.clone()))?;
-        env.votes.journal().close_deleted(group);
+        env.votes.journal().forget(group);
         let siblings = ["new", "old", COPY].map(|extension| sibling_dir(env, group, extension));
         for dir in [dir.clone()].into_iter().chain(siblings) {
             disk::remove_tree(&*env.disk, &dir).map_err(io("remove"))?;

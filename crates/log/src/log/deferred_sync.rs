@@ -113,9 +113,8 @@ impl Log {
             if state.poison.is_some() || state.is_synced() {
                 return;
             }
-            (Arc::clone(state.last()), state.written.next_index())
+            (Arc::clone(state.last()), state.stored_end)
         };
-        let bytes = segment.end();
         // This sync need not cover entries that a concurrent flush adds to the segment. If that
         // flush rolls the segment, it syncs them first.
         if let Err(err) = self.sync_segment(&segment) {
@@ -123,7 +122,6 @@ impl Log {
             self.mark_behind_if_unsynced();
             return;
         }
-        self.uncache(&segment, bytes);
         let mut state = self.state();
         state.synced_end = state.synced_end.max(end);
         state.assert_invariants();
@@ -152,16 +150,18 @@ impl Log {
         self.check_not_poisoned()?;
         let file = segment.file().map_err(io::Error::other)?;
         self.deferred_sync.bytes.store(0, Ordering::Relaxed);
-        self.poison_on_failure(self.segment_sync.sync(&file, self.env.votes.stats()))
+        self.segment_sync.sync(&file, self.env.votes.stats()).map_err(|err| self.record_poison(err))
     }
 
-    /// Syncs all written entries, if any are unsynced. The caller holds the flush lock.
+    /// Syncs all written entries, if any are unsynced. The caller holds the flush lock, and has stored
+    /// the late entries.
     pub(super) fn sync_written(&self) -> io::Result<()> {
         let segment = {
             let state = self.state();
             if state.is_synced() {
                 return Ok(());
             }
+            assert_eq!(state.stored_end, state.written.next_index(), "the file has every entry");
             Arc::clone(state.last())
         };
         self.sync_segment(&segment)?;
@@ -175,14 +175,6 @@ impl Log {
             Some(poison) => Err(io::Error::new(poison.kind(), poison)),
             None => Ok(()),
         }
-    }
-
-    /// Fails the log permanently if `synced`, the result of an fsync, is an error.
-    fn poison_on_failure(&self, synced: io::Result<()>) -> io::Result<()> {
-        synced.map_err(|err| {
-            let poison = Arc::clone(self.state().poison.get_or_insert_with(|| Arc::new(err)));
-            io::Error::new(poison.kind(), poison)
-        })
     }
 }
 

@@ -6,9 +6,8 @@
 use std::io;
 use std::sync::{Arc, Weak};
 
-use tidelog_types::{LogIndex, canary};
+use tidelog_types::LogIndex;
 
-use super::encode::Encoded;
 use super::env::Done;
 use super::state::CachedEntry;
 use super::{Log, file_name, lock};
@@ -57,7 +56,7 @@ impl Log {
                 done.into_iter().for_each(|done| done(Err(Arc::clone(&poison))));
                 return Ok(());
             }
-            let (pending, last) = (state.pending(), Arc::clone(state.last()));
+            let (pending, last) = (state.take_pending(), Arc::clone(state.last()));
             let before = (state.written.next_index(), state.synced_end);
             (pending, done, last, std::mem::take(&mut state.syncs), before)
         };
@@ -102,16 +101,10 @@ impl Log {
     /// the segment header.
     pub(super) fn write_first(&self, entry: NewEntry) -> io::Result<()> {
         self.try_append(Inspected::of, vec![entry], &mut None).map_err(io::Error::other)?;
-        let (pending, segment) = {
-            let state = self.state();
-            (state.pending(), Arc::clone(state.last()))
-        };
-        let start = segment.end();
+        let pending = self.state().take_pending();
+        let segment = Arc::clone(self.state().last());
         self.write_run(&pending, &segment, false)?;
-        segment.preallocate(&*segment.writer()?, start, segment.end())?;
-        self.sync_written()?;
-        self.config.cache.flushed(self.me.clone(), self.synced_end());
-        Ok(())
+        self.sync_written()
     }
 
     /// Handles a flush that failed because the disk is full: puts its completion callbacks back at
@@ -165,14 +158,13 @@ impl Log {
     }
 
     /// Finishes a flush: notifies the listeners, records how far the log is synced, and lets the
-    /// cache evict the written entries. `before` holds the indexes up to which the log was written
+    /// cache evict entries. `before` holds the indexes up to which the log was written
     /// and synced before the flush. If neither has advanced, this does nothing. It runs after the
     /// appends' callbacks, so that it does not delay them.
     pub(super) fn flushed(&self, before: (LogIndex, LogIndex)) {
-        let (written_end, synced_end, listeners, last) = {
+        let (written_end, synced_end, listeners) = {
             let state = self.state();
-            let last = Arc::clone(state.last());
-            (state.written.next_index(), state.synced_end, state.listeners.clone(), last)
+            (state.written.next_index(), state.synced_end, state.listeners.clone())
         };
         if (written_end, synced_end) == before {
             return;
@@ -180,11 +172,9 @@ impl Log {
         listeners.iter().for_each(|listener| listener());
         if synced_end < written_end {
             self.sync_later();
-        } else if !self.segment_sync.has_journaled() {
-            self.uncache(&last, last.end());
         }
         self.env.votes.raise_mark(self.group, synced_end);
-        self.config.cache.flushed(self.me.clone(), written_end);
+        self.config.cache.make_room();
     }
 
     /// Writes the index files of newly closed segments. The caller holds the flush lock. On a full
@@ -221,6 +211,7 @@ impl Log {
         mut segment: Arc<Segment>,
         syncs: bool,
     ) -> Result<(), Failure> {
+        self.store_late()?;
         while let Some(first) = pending.first() {
             // Roll if this entry starts a new segment. An earlier flush may have rolled already,
             // and then found the disk full.
@@ -241,6 +232,7 @@ impl Log {
 
     /// Syncs and closes the active segment, and returns the planned next one.
     pub(super) fn close_and_roll(&self, active: &Segment) -> Result<Arc<Segment>, Failure> {
+        self.store_late()?;
         if active.release_preallocated()? || self.segment_sync.has_journaled() {
             self.sync_segment(active)?;
         }
@@ -268,55 +260,5 @@ impl Log {
         state.unindexed.push_back(closed);
         state.segments.push_back(Arc::clone(&segment));
         Ok(segment)
-    }
-
-    /// Writes consecutive entries to one segment, and syncs them if `syncs` is set. Returns the
-    /// bytes that were written.
-    pub(super) fn write_run(
-        &self,
-        run: &[CachedEntry],
-        segment: &Segment,
-        syncs: bool,
-    ) -> Result<Encoded, Failure> {
-        let file = segment.writer()?;
-        let (start, synced_end) = (segment.end(), self.state().synced_end);
-        let mut encoded = Encoded::of(run, start, segment.head.generation, synced_end);
-        encoded.end_mark = segment.end_mark(start + encoded.bytes);
-        match encoded.write(&*file, start).map_err(Failure::of_write) {
-            Err(Failure::Full(_)) if canary!(FullDiskAcked) => {}
-            Err(full @ Failure::Full(_)) => {
-                // On ENOSPC, truncate the partial write to free its space. Raft votes and cluster
-                // metadata need that space more urgently.
-                segment.truncate_file(&*file, start)?;
-                return Err(full);
-            }
-            written => written?,
-        }
-        if syncs {
-            segment.preallocate(&*file, start, start + encoded.bytes)?;
-            if !canary!(AckBeforeFsync) {
-                self.sync_segment(segment)?;
-            }
-        } else {
-            self.deferred_sync.wrote(encoded.bytes);
-        }
-        self.env.votes.stats().wrote(encoded.bytes);
-
-        let last = &run[run.len() - 1];
-        let points =
-            run.iter().map(|cached| (&cached.header, cached.max_timestamp(), cached.position));
-        segment.extend(points, self.config.index_every_bytes, start + encoded.bytes);
-        let mut state = self.state();
-        assert_eq!(
-            run[0].header.index(),
-            state.written.next_index(),
-            "entries must be written in index order"
-        );
-        state.written = last.header.log_tail();
-        if syncs {
-            state.synced_end = state.written.next_index();
-        }
-        state.assert_invariants();
-        Ok(encoded)
     }
 }

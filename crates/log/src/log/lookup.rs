@@ -60,7 +60,7 @@ impl Log {
         self.state().first().base_offset()
     }
 
-    /// The first offset that has not been written to a segment file.
+    /// The first offset that has not been written, to a segment or to the journal.
     #[must_use]
     pub fn written_end(&self) -> Offset {
         self.state().written.next_offset
@@ -222,6 +222,7 @@ impl Log {
             let at = state.segment_of(index).ok_or(Error::Purged { index, first })?;
             (Arc::clone(&state.segments[at]), end)
         };
+        self.note_miss();
         let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
         let mut scanner = segment.seek(chunk, |points| points.by_index(range.start))?;
         segment.skip_to(&mut scanner, range.start)?;
@@ -290,7 +291,7 @@ impl Log {
                 }
                 next = self.segment_after(&segment);
                 // The segment may have grown since the scan began. Read the rest before moving on.
-                scanner.extend(segment.end());
+                scanner.extend(segment.stored_end());
                 if next.is_none() {
                     return Ok(());
                 }

@@ -1,8 +1,9 @@
 //! The log of one Raft group. Each submodule implements one set of operations on [`Log`].
 //!
-//! Lock order: the maintenance lock, the flush lock, [`SegmentSync`], then the state lock.
+//! Lock order: the maintenance lock, the flush lock, the store lock, [`SegmentSync`], then the state lock.
 
 mod append;
+mod caching;
 mod checkpoint_backups;
 mod checkpoints;
 mod coalesce;
@@ -16,8 +17,8 @@ mod encode;
 mod env;
 mod flush;
 mod journaled;
+mod late;
 mod lookup;
-mod page_cache;
 mod prefix_repair;
 mod read;
 mod rebuild;
@@ -26,6 +27,7 @@ mod recover;
 mod recycle;
 mod release;
 mod repair;
+mod reread;
 mod rewrite;
 mod roll;
 mod salvage;
@@ -33,6 +35,7 @@ mod scrub;
 mod seal;
 mod segment_sync;
 mod state;
+mod store;
 mod torn;
 mod truncate;
 mod writer;
@@ -44,6 +47,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tidelog_types::{LogIndex, RaftGroupId};
 
+use caching::Readers;
 pub use compact::{CompactLimits, CompactReport, CompactStep, Compaction};
 pub use compacted::Compacted;
 pub use copy::{CopiedLog, RecordCopy};
@@ -77,7 +81,7 @@ use crate::segment::Segment;
 ///   appended to.
 /// - The Raft log starts at index 0, or at a segment whose checkpoint is on disk. Merged segments
 ///   all precede it.
-/// - Every entry that has not been written to a file is cached in memory.
+/// - Every entry that is not in its segment's file is cached in memory.
 /// - An append that completed successfully is synced, in its segment or in the journal. With
 ///   deferred sync, it is at least in the page cache.
 #[derive(derive_more::Debug)]
@@ -90,15 +94,16 @@ pub struct Log {
     config: Config,
     /// The current size limit of a segment.
     segment_bytes: AtomicU64,
-    /// Whether new entries are likely to be read soon, and should stay in the page cache.
-    expects_readers: AtomicBool,
+    readers: Readers,
     /// Whether a [`RecordCopy`] or its result exists.
     is_copying: AtomicBool,
     /// The size of that copy so far.
     copy_bytes: AtomicU64,
     state: Mutex<State>,
-    /// The flush lock, held while writing to the active segment.
+    /// The flush lock, held while writing pending entries.
     flush_lock: Mutex<()>,
+    /// The store lock, held while writing [late] entries to the active segment.
+    store_lock: Mutex<()>,
     /// The maintenance lock, which keeps these operations from running concurrently: truncating the
     /// log, deleting old segments, replacing the log with a snapshot, and syncing entries that were
     /// already acknowledged.
@@ -108,6 +113,8 @@ pub struct Log {
     deferred_sync: DeferredSync,
     /// Tracks the queued and the running flush job.
     submitted: Submitted,
+    /// The same for the job that stores late entries.
+    store_submitted: Submitted,
 }
 
 impl Log {
@@ -121,16 +128,18 @@ impl Log {
             env,
             config,
             segment_bytes,
-            expects_readers: AtomicBool::new(true),
+            readers: Readers::default(),
             is_copying: AtomicBool::new(false),
             copy_bytes: AtomicU64::new(0),
             state: Mutex::new(state),
             flush_lock: Mutex::default(),
+            store_lock: Mutex::default(),
             maintenance_lock: Mutex::default(),
             segment_sync: Arc::default(),
             last_counted: LastCounted::default(),
             deferred_sync: DeferredSync::new(Weak::clone(me)),
             submitted: Submitted::default(),
+            store_submitted: Submitted::default(),
         })
     }
 
@@ -162,6 +171,12 @@ impl Log {
         poison
     }
 
+    /// Like [`Log::poison`], but leaves the callbacks to the next flush. Returns the log's first error.
+    fn record_poison(&self, err: io::Error) -> io::Error {
+        let poison = Arc::clone(self.state().poison.get_or_insert_with(|| Arc::new(err)));
+        io::Error::new(poison.kind(), poison)
+    }
+
     fn poisoned_by(&self, err: io::Error) -> Error {
         Error::Poisoned { source: self.poison(err) }
     }
@@ -188,24 +203,16 @@ impl Log {
     pub fn retire(&self) {
         let _maintenance = lock(&self.maintenance_lock);
         let _flush = lock(&self.flush_lock);
+        let store = lock(&self.store_lock);
+        // After a failure, the journal's next drain restores the entries from its own copy.
+        let _ = self.store_late_with(&store);
         self.poison(io::Error::other("the log was closed"));
-    }
-
-    /// Evicts the flushed entries below `end` from the cache.
-    pub(crate) fn evict(&self, end: LogIndex) {
-        let freed = self.state().evict(end);
-        self.config.cache.give_back(freed);
-    }
-
-    /// Whether any entry below `end` is cached.
-    pub(crate) fn has_cached_below(&self, end: LogIndex) -> bool {
-        self.state().cached.front().is_some_and(|first| first.header.position.index < end)
     }
 
     /// Marks a segment as recently read, so that the broker's cache keeps its file open and its
     /// index loaded.
     fn touch(&self, segment: &Arc<Segment>) {
-        self.config.cache.touch(&self.me, segment);
+        self.config.cache.hot.touch(&self.me, segment);
     }
 
     /// Whether `segment` is the active segment.
@@ -216,9 +223,8 @@ impl Log {
 
 impl Drop for Log {
     fn drop(&mut self) {
-        self.config.cache.forget(&self.me);
-        let cached = self.state().clear_cache();
-        self.config.cache.give_back(cached);
+        self.config.cache.hot.forget(&self.me);
+        self.clear_cache(&mut self.state());
     }
 }
 

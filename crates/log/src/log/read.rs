@@ -3,14 +3,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidelog_types::batch::{SharedBatch, newest_in_batch, record_at};
+use bytes::Bytes;
+use tidelog_types::batch::{Info, SharedBatch, newest_in_batch, record_at};
 use tidelog_types::{Offset, Timestamp};
 
 use super::Log;
 use super::coalesce::Selection;
 use super::env::Read;
 use super::lookup::CHUNK_BYTES_MAX;
-use super::state::State;
+use super::state::{CachedEntry, State};
 use crate::disk::Source;
 use crate::error::Error;
 use crate::segment::{CHUNK_BYTES, FileRead, Segment};
@@ -74,7 +75,8 @@ impl Log {
     /// Whether the record at `offset` is in memory. Never blocks.
     #[must_use]
     pub fn is_in_memory(&self, offset: Offset) -> bool {
-        self.state().cached_at_offset(offset).is_some()
+        let state = self.state();
+        state.cached_at_offset(offset).is_some() || state.reread.batches_from(offset).is_some()
     }
 
     fn try_read(
@@ -84,10 +86,7 @@ impl Log {
         bytes_max: usize,
         read_ahead: ReadAhead,
     ) -> Result<(Vec<SharedBatch>, Source), Error> {
-        if let Some(batches) = self.share_cached(from, until, bytes_max) {
-            return Ok((batches, Source::Cache));
-        }
-        let (end, segment) = {
+        let (end, segment, epoch) = {
             let state = self.state();
             let written_end = state.written.next_offset;
             let log_start = state.first().base_offset();
@@ -97,16 +96,22 @@ impl Log {
             let end = until.min(written_end);
             if from >= end {
                 return Ok((Vec::new(), Source::Cache));
+            } else if let Some(batches) = state.batches_from(from, end, bytes_max) {
+                return Ok((batches, Source::Cache));
             }
-            (end, state.segment_from(from))
+            (end, state.segment_from(from), state.reread.epoch)
         };
+        self.note_miss();
         let read = match self.read_partial(&segment, from..end, bytes_max) {
             Some(read) => read,
             None => self.read_entries(&segment, from..end, bytes_max)?,
         };
         // A smaller read looks up single records, so no next read follows.
-        if read_ahead == ReadAhead::On && bytes_max >= CHUNK_BYTES {
-            segment.read_ahead(read.bytes, read.source);
+        if bytes_max >= CHUNK_BYTES {
+            self.cache_read(&read, epoch);
+            if read_ahead == ReadAhead::On {
+                segment.read_ahead(read.bytes, read.source);
+            }
         }
         Ok((read.batches, read.source))
     }
@@ -152,7 +157,8 @@ impl Log {
             selection.room().filter(|_| is_open)
         })?;
         let bytes = start..end.max(scanner.position());
-        Ok(FileRead { batches: selection.finish(), bytes, source: scanner.source() })
+        let (buffer_bytes, source) = (scanner.read_bytes(), scanner.source());
+        Ok(FileRead { batches: selection.finish(), bytes, buffer_bytes, source })
     }
 
     /// The time at which the leader appended the record at `offset`. Returns `None` if the offset
@@ -179,6 +185,8 @@ impl Log {
             }
             if offset >= until.min(written_end) {
                 return Ok(None);
+            } else if let Some(at) = state.cached_at_offset(offset) {
+                return Ok(Some(state.cached[at].header.append_time));
             }
             state.segment_from(offset)
         };
@@ -209,9 +217,10 @@ impl Log {
         timestamp: Timestamp,
         within: Range<Offset>,
     ) -> Result<Option<(Offset, Timestamp)>, Error> {
-        let (segments, end) = {
+        // Take the late entries first, because they may be stored and evicted after the scan.
+        let (segments, late, end) = {
             let state = self.state();
-            (state.segments.clone(), within.end.min(state.written.next_offset))
+            (state.segments.clone(), state.late(), within.end.min(state.written.next_offset))
         };
         let mut from = None;
         for segment in segments {
@@ -223,23 +232,24 @@ impl Log {
         let Some(segment) = from else { return Ok(None) };
         let scanner = segment.seek(CHUNK_BYTES, |points| points.by_timestamp(timestamp))?;
         let mut found = None;
-        self.walk(segment, scanner, CHUNK_BYTES, |_, entry| {
-            if entry.envelope.header.void {
-                return true;
-            }
-            for (info, bytes) in entry.batches.iter().zip(&entry.parts) {
-                if info.next_offset() > end {
-                    return false;
-                }
-                if info.next_offset() > within.start && newest_in_batch(info, bytes) >= timestamp {
+        // Searches the batches of one entry, and returns whether the search continues.
+        let mut search = |batches: &[Info], parts: &[Bytes]| {
+            batches.iter().zip(parts).all(|(info, bytes)| {
+                let is_within = info.next_offset() <= end;
+                let is_candidate = is_within && info.next_offset() > within.start;
+                if is_candidate && found.is_none() && newest_in_batch(info, bytes) >= timestamp {
                     found = record_at(info, bytes, timestamp, within.start);
                 }
-                if found.is_some() {
-                    return false;
-                }
-            }
-            true
+                is_within && found.is_none()
+            })
+        };
+        self.walk(segment, scanner, CHUNK_BYTES, |_, entry| {
+            entry.envelope.header.void || search(&entry.batches, &entry.parts)
         })?;
+        late.iter().all(|cached| {
+            let parts = Vec::from_iter(cached.shared_batches().map(SharedBatch::into_bytes));
+            search(&cached.batches, &parts)
+        });
         Ok(found)
     }
 }
@@ -259,17 +269,16 @@ impl State {
         end: Offset,
         bytes_max: usize,
     ) -> Option<Vec<SharedBatch>> {
-        let at = self.cached_at_offset(from)?;
         let mut selection = Selection::new(from..end, bytes_max);
-        for cached in self.cached.range(at..).filter(|cached| !cached.header.void) {
-            for (info, bytes) in cached.batches.iter().zip(&cached.body) {
-                let epoch = cached.header.position.term.to_leader_epoch();
-                let batch = SharedBatch::new(bytes.clone(), info.base_offset, epoch);
-                if !selection.offer(batch.appended_at(cached.header.append_time)) {
-                    return Some(selection.finish());
-                }
+        match self.cached_at_offset(from) {
+            Some(at) => {
+                let mut batches = self.cached.range(at..).flat_map(CachedEntry::shared_batches);
+                batches.all(|batch| selection.offer(batch))
             }
-        }
+            None => {
+                self.reread.batches_from(from)?.iter().all(|batch| selection.offer(batch.clone()))
+            }
+        };
         Some(selection.finish())
     }
 

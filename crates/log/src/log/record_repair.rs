@@ -11,6 +11,7 @@ use tidelog_types::{LogIndex, Offset};
 use super::Log;
 use super::repair::{CHUNK_BYTES, replace_corrupt};
 use super::rewrite::Rewrite;
+use crate::disk::Route;
 use crate::error::Error;
 use crate::segment::{Scanned, Scanner};
 
@@ -33,7 +34,7 @@ impl Log {
     pub fn repair_records(self: &Arc<Self>, first: LogIndex) -> Result<RecordRepair, Error> {
         let closed = self.closed_segment(first)?;
         self.uncompact(closed.segment.base_offset())?;
-        let mut scanner = closed.segment.scan_if_exists(CHUNK_BYTES)?;
+        let mut scanner = closed.segment.scan_if_exists(CHUNK_BYTES, Route::PageCache)?;
         let rewrite = Rewrite::begin_merge(self, closed)?;
         let intact = scanner.as_mut().and_then(Scanner::next_intact);
         let mut repair = RecordRepair { log: Arc::clone(self), rewrite, scanner, intact };

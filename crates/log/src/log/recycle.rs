@@ -130,7 +130,9 @@ impl Log {
         // The active segment reuses a file. Cut off the deleted segment's data that follows its
         // entries, and sync the new length right away. Rolling the segment would not sync the
         // length, because a roll does that only if it shortens the file itself.
-        if last.holds_leftovers() && last.release_preallocated()? {
+        if last.holds_leftovers() {
+            self.store_late()?;
+            last.truncate_file()?;
             self.sync_segment(&last)?;
         }
         Ok(())
@@ -140,7 +142,7 @@ impl Log {
     /// maintenance lock.
     pub(super) fn discard(&self, segment: &Arc<Segment>) -> io::Result<()> {
         let (disk, path) = (&*self.env.disk, segment.path_with(RECYCLED));
-        self.config.cache.forget_segment(segment);
+        self.config.cache.hot.forget_segment(segment);
         // Don't recycle a file that a reader still holds: its bytes would change during the read.
         let is_fit = Arc::strong_count(segment) == 1 && !segment.has_shown_damage();
         let is_wanted = is_fit && self.state().recycled_files.wants_one();

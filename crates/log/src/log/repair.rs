@@ -21,7 +21,7 @@ use tidelog_types::{LogIndex, Offset};
 
 use super::rewrite::Rewrite;
 use super::{Log, lock};
-use crate::disk::{self, Disk, File, Open};
+use crate::disk::{self, Disk, File, Open, Route};
 use crate::entry::NewEntry;
 use crate::error::Error;
 use crate::segment::{Scanned, Scanner};
@@ -62,7 +62,7 @@ impl Log {
         // Mark the segment as not compacted before fetching entries, because the other replica may
         // still have records that we had already compacted away.
         self.uncompact(closed.segment.base_offset())?;
-        let mut scanner = closed.segment.scan_if_exists(CHUNK_BYTES)?;
+        let mut scanner = closed.segment.scan_if_exists(CHUNK_BYTES, Route::PageCache)?;
         let rewrite = Rewrite::begin(self, closed)?;
         let intact = scanner.as_mut().and_then(Scanner::next_intact).map(as_new);
         let mut repair = SegmentRepair { log: Arc::clone(self), rewrite, scanner, intact };

@@ -244,7 +244,7 @@ impl Rewrite {
             );
             // Evict the segment's entries from the cache. The cached copies may still hold records
             // that compaction has removed from the new file.
-            state.evict(self.end().next_index())
+            state.evict(self.end().next_index()) + state.reread.clear()
         };
         log.config.cache.give_back(freed);
         new

@@ -1,4 +1,6 @@
 //! Scrubbing: rereads and verifies a whole log to find silent corruption.
+//!
+//! A scrub reads the device, because intact pages in the page cache would hide corruption below them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,6 +8,7 @@ use std::sync::Arc;
 use tidelog_types::{LogIndex, with_sources};
 
 use super::{Log, lock};
+use crate::disk::Route;
 use crate::error::Error;
 use crate::log_tail::LogTail;
 use crate::segment::{Head, Scanner, Segment};
@@ -63,6 +66,7 @@ pub struct Scrub {
 struct Scan {
     segment: Arc<Segment>,
     scanner: Scanner,
+    route: Route,
     log_tail: LogTail,
     /// The state that the log must be in after this segment's last entry, as recorded in the next
     /// segment's header. `None` for the active segment.
@@ -124,6 +128,7 @@ impl Scrub {
                 let zeroed = self.log.zero_padding(&scan, &bad_padding)?;
                 if is_over {
                     self.log.keep_indexed(&scan.segment);
+                    self.scan = scan.again_through_page_cache(bytes)?;
                 } else {
                     self.scan = Some(scan);
                 }
@@ -165,7 +170,9 @@ impl Scrub {
             return Ok(self.damaged(&segment, DamagedFile::Entries, reason));
         };
         let (log_tail, bad_padding) = (segment.head.log_tail, Vec::new());
-        let scan = Scan { log_tail, scanner, segment: Arc::clone(&segment), end, bad_padding };
+        let route = Route::Direct;
+        let scan =
+            Scan { log_tail, scanner, route, segment: Arc::clone(&segment), end, bad_padding };
         // Store the scan before reporting a corrupt checkpoint, so that the next step still
         // verifies the segment's entries.
         self.scan = Some(scan);
@@ -183,7 +190,7 @@ impl Scrub {
 
     /// Returns a scanner if the segment's header is valid, and whether its checkpoint is.
     fn inspect(&self, segment: &Segment, chunk: usize) -> Result<(Option<Scanner>, bool), Error> {
-        let scanner = segment.scan_if_exists(chunk)?;
+        let scanner = segment.scan_if_exists(chunk, Route::Direct)?;
         let head_is_valid = match segment.head_is_valid() {
             Err(err) if err.is_damage() => false,
             is_valid => is_valid?,
@@ -195,7 +202,7 @@ impl Scrub {
         if !segment.has_checkpoint() || segment.first_index() == LogIndex::ZERO {
             return Ok(true);
         }
-        match self.log.checkpoint_at(segment.first_index()) {
+        match self.log.read_checkpoint(segment.first_index(), Route::Direct) {
             Ok(checkpoint) => Ok(checkpoint.frontier == segment.head.log_tail),
             Err(err) if err.is_damage() => Ok(false),
             Err(Error::Gone { .. }) => Ok(true),
@@ -210,6 +217,18 @@ impl Scrub {
 }
 
 impl Scan {
+    /// If the device is intact although a reader has found corruption, the page cache may hold the
+    /// result of a bad read. Returns a scan that sees what that reader saw.
+    fn again_through_page_cache(self, chunk: usize) -> Result<Option<Self>, Error> {
+        if self.route == Route::PageCache || !self.segment.has_shown_damage() {
+            return Ok(None);
+        }
+        let (route, log_tail) = (Route::PageCache, self.segment.head.log_tail);
+        let scanner = self.segment.scan_if_exists(chunk, route)?;
+        let since = |scanner: Scanner| scanner.since(self.scanner.truncations());
+        Ok(scanner.map(since).map(|scanner| Self { scanner, route, log_tail, ..self }))
+    }
+
     /// Verifies about `bytes` bytes. Returns the number read, and whether the segment is finished.
     fn read(&mut self, bytes: u64) -> Result<(u64, bool), Error> {
         let mut read = 0;

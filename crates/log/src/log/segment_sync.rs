@@ -1,6 +1,7 @@
 //! The fsyncs of a log's segments, which the log and the journal both start.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::lock;
@@ -16,11 +17,22 @@ pub(crate) struct SegmentSync {
     failure: Mutex<Option<Arc<io::Error>>>,
     /// The active segment's file, if it has writes that are durable only in the journal.
     journaled: Mutex<Option<Arc<dyn File>>>,
+    /// Whether the log has late entries. A drain must know that even after the log was dropped.
+    has_late: AtomicBool,
 }
 
 impl SegmentSync {
-    /// Records that `file` was written without being synced. Call this after the write.
-    pub(super) fn note_journaled(&self, file: Arc<dyn File>) {
+    /// The caller holds the log's state lock, so that concurrent changes keep their order.
+    pub(super) fn set_has_late(&self, has_late: bool) {
+        self.has_late.store(has_late, Ordering::Release);
+    }
+
+    pub(crate) fn has_late(&self) -> bool {
+        self.has_late.load(Ordering::Acquire)
+    }
+
+    /// Records that late entries were written to `file`. Call this after the write.
+    pub(super) fn note_unsynced(&self, file: Arc<dyn File>) {
         *lock(&self.journaled) = Some(file);
     }
 

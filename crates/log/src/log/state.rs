@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tidelog_types::batch::Info;
-use tidelog_types::{LogIndex, Timestamp};
+use tidelog_types::batch::{Info, SharedBatch};
+use tidelog_types::{LogIndex, Timestamp, canary};
 
 use super::compacted::Compacted;
 use super::env::{Done, Listener};
 use super::recycle::RecycledFiles;
 use super::release::Released;
+use super::reread::Reread;
 use crate::checkpoint::Checkpoint;
 use crate::entry::{Body, Entry, Header};
 use crate::envelope::Table;
@@ -36,11 +37,18 @@ pub(super) struct CachedEntry {
     pub(super) position: u64,
     /// Whether this is the first entry of a new segment.
     pub(super) begins: bool,
+    /// The first index that was not synced when the entry's flush began. Its envelope records this.
+    pub(super) synced_end: LogIndex,
 }
 
 impl CachedEntry {
     pub(super) fn cost(&self) -> u64 {
         ENTRY_OVERHEAD_BYTES + u64::from(self.table.body_bytes())
+    }
+
+    /// The byte position after the entry in its segment.
+    pub(super) fn end(&self) -> u64 {
+        self.position + self.table.entry_bytes()
     }
 
     /// The newest record timestamp in the entry.
@@ -49,6 +57,15 @@ impl CachedEntry {
             return None;
         }
         self.batches.iter().zip(&self.body).map(|(info, part)| newest_in_batch(info, part)).max()
+    }
+
+    /// The entry's batches, if they take offsets.
+    pub(super) fn shared_batches(&self) -> impl Iterator<Item = SharedBatch> {
+        let Header { position, append_time, void, .. } = self.header;
+        self.batches.iter().zip(&self.body).filter(move |_| !void).map(move |(info, bytes)| {
+            SharedBatch::new(bytes.clone(), info.base_offset, position.term.to_leader_epoch())
+                .appended_at(append_time)
+        })
     }
 
     pub(super) fn entry(&self) -> Entry {
@@ -64,16 +81,20 @@ impl CachedEntry {
 /// The mutable state of a log. Its lock is only held briefly, and never during I/O.
 ///
 /// Invariants:
-/// - `cached` holds consecutive entries up to `log_tail`, including all entries after `written`.
-/// - `synced_end <= written <= log_tail`, and the first two are both within the active segment.
+/// - `cached` holds consecutive entries up to `log_tail`, including all from `stored_end` on.
+/// - `synced_end` and `stored_end` are at most `written`, and all three are within the active segment.
+///   `written` is at most `log_tail`.
 /// - `planned` has one item for each new segment whose first entry is appended but whose file does
 ///   not exist yet.
 #[derive(Default)]
 pub(super) struct State {
     /// The end of the whole log, including unwritten entries.
     pub(super) log_tail: LogTail,
-    /// The end of the entries that have been written to files.
+    /// The end of the entries that have been written, to a segment or to the journal.
     pub(super) written: LogTail,
+    /// The first index that is not in its segment's file. The written entries from here on are
+    /// [late](super::late).
+    pub(super) stored_end: LogIndex,
     /// The first index that is not synced. It trails `written` when the sync is deferred.
     pub(super) synced_end: LogIndex,
     /// Forces the next flush to sync, even if syncs are normally deferred.
@@ -87,6 +108,7 @@ pub(super) struct State {
     /// That segment's file may not exist yet.
     pub(super) fill: u64,
     pub(super) cached: VecDeque<CachedEntry>,
+    pub(super) reread: Reread,
     pub(super) done: Vec<Done>,
     /// Closed segments whose index files still have to be written.
     pub(super) unindexed: VecDeque<Arc<Segment>>,
@@ -121,7 +143,16 @@ impl State {
         );
         let fill = segments.back().map_or(Head::BYTES as u64, |last| last.end());
         let synced_end = written.next_index();
-        Self { log_tail: written, written, synced_end, segments, fill, ..Self::default() }
+        let stored_end = synced_end;
+        Self {
+            log_tail: written,
+            written,
+            stored_end,
+            synced_end,
+            segments,
+            fill,
+            ..Self::default()
+        }
     }
 
     /// Panics if the log's end positions (appended, written and synced) or its cached entries
@@ -133,7 +164,9 @@ impl State {
         assert!(written_end <= log_end, "only appended entries are written");
         assert!(self.written.next_offset <= self.log_tail.next_offset, "offsets never decrease");
         let cache_start = self.cached.front().map_or(log_end, |first| first.header.index());
-        assert!(cache_start <= written_end, "unwritten entries are cached");
+        assert!(self.last().first_index() <= self.stored_end, "closed segments are stored");
+        assert!(self.stored_end <= written_end, "only written entries are stored");
+        assert!(cache_start <= self.stored_end, "entries are cached until they are stored");
         assert_eq!(cache_start.plus(self.cached.len() as u64), log_end, "the cache has no gaps");
     }
 
@@ -192,12 +225,21 @@ impl State {
         (at < self.cached.len()).then_some(at)
     }
 
-    /// The entries that have not been written to a file.
-    pub(super) fn pending(&self) -> Vec<CachedEntry> {
-        match self.cached_at_index(self.written.next_index()) {
-            Some(at) => self.cached.range(at..).cloned().collect(),
-            None => Vec::new(),
-        }
+    /// Returns the entries that have not been written, for a flush.
+    pub(super) fn take_pending(&mut self) -> Vec<CachedEntry> {
+        let Some(at) = self.cached_at_index(self.written.next_index()) else { return Vec::new() };
+        let take = |cached: &mut CachedEntry| {
+            cached.synced_end = self.synced_end;
+            cached.clone()
+        };
+        self.cached.range_mut(at..).map(take).collect()
+    }
+
+    /// The entries that are written only to the journal.
+    pub(super) fn late(&self) -> Vec<CachedEntry> {
+        let Some(at) = self.cached_at_index(self.stored_end) else { return Vec::new() };
+        let count = (self.written.next_index().0 - self.stored_end.0) as usize;
+        self.cached.range(at..at + count).cloned().collect()
     }
 
     /// The position in `segments` of the segment that holds `index`. Segments whose files don't
@@ -212,9 +254,10 @@ impl State {
         self.segments.binary_search_by_key(&first, |segment| segment.first_index()).ok()
     }
 
-    /// Evicts the written entries below `end`, and returns the bytes freed.
+    /// Evicts the stored entries below `end`, and returns the bytes freed.
     pub(super) fn evict(&mut self, end: LogIndex) -> u64 {
-        let end = end.min(self.written.next_index());
+        let is_planted = canary!(LateEntryEvicted);
+        let end = if is_planted { self.written.next_index() } else { end.min(self.stored_end) };
         let mut freed = 0;
         while let Some(cached) = self.cached.front()
             && cached.header.position.index < end
@@ -227,9 +270,9 @@ impl State {
         freed
     }
 
-    /// Removes the entries from `end` on from the cache, and returns the bytes freed.
+    /// Removes the stored entries from `end` on from the cache, and returns the bytes freed.
     pub(super) fn truncate_cache(&mut self, end: LogIndex) -> u64 {
-        let mut freed = 0;
+        let mut freed = self.reread.clear();
         while let Some(cached) = self.cached.back()
             && cached.header.position.index >= end
         {
@@ -238,10 +281,6 @@ impl State {
         }
         shrink_queue(&mut self.cached);
         freed
-    }
-
-    pub(super) fn clear_cache(&mut self) -> u64 {
-        std::mem::take(&mut self.cached).into_iter().map(|cached| cached.cost()).sum()
     }
 }
 

@@ -77,8 +77,10 @@ impl Log {
         Ok(())
     }
 
-    /// Flushes repeatedly, until no appended entry is waiting to be written.
+    /// Flushes repeatedly, until every appended entry is in its segment's file. The caller holds the
+    /// flush lock.
     pub(super) fn flush_all(&self) -> Result<(), Error> {
+        self.store_late().map_err(|failure| self.failed(failure))?;
         while self.state().has_pending() {
             self.alive()?;
             if let Err(DiskFull) = self.flush_pending() {
@@ -122,6 +124,7 @@ impl Log {
             state.checkpoints.retain(|index, _| *index < truncation.end);
             state.log_tail = truncation.log_tail;
             state.written = truncation.log_tail;
+            state.stored_end = truncation.end;
             state.synced_end = state.synced_end.min(truncation.end);
             state.fill = truncation.position;
             // Keep any running compaction pass from saving its progress. The truncation may have
@@ -230,9 +233,9 @@ impl Log {
         let _flush = lock(&self.flush_lock);
         self.flush_all()?;
         let segments = self.reset_disk(checkpoint, build).map_err(|err| self.failed(err))?;
-        let freed = {
+        {
             let mut state = self.state();
-            let freed = state.clear_cache();
+            self.clear_cache(&mut state);
             state.segments.drain(..).for_each(|segment| segment.kill());
             state.released = if segments.len() > 1 {
                 Released::up_to(checkpoint.index)
@@ -247,15 +250,14 @@ impl Log {
             state.recycled_files.clear();
             state.log_tail = checkpoint.frontier;
             state.written = checkpoint.frontier;
+            state.stored_end = checkpoint.index;
             state.synced_end = checkpoint.index;
             state.fill = Head::BYTES as u64;
             state.compacted = Compacted::default();
             state.rolls = false;
             state.uncompactions += 1;
             state.assert_invariants();
-            freed
-        };
-        self.config.cache.give_back(freed);
+        }
         self.env.votes.raise_mark(self.group, checkpoint.index);
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! But its entries only group the remaining batches: their indexes, ordinals and chain checksums
 //! continue from the file's header, and mean nothing to Raft.
 
+use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use tidelog_types::{LogIndex, LogPosition, Offset, Term};
 
 use super::Log;
 use super::coalesce::Coalescer;
-use super::encode::Encoded;
+use super::encode::encode;
 use super::state::CachedEntry;
 use crate::disk::{self, File};
 use crate::entry::{Kind, NewEntry};
@@ -60,7 +61,7 @@ impl SegmentWriter {
     pub(super) fn push(&mut self, entries: Vec<NewEntry>) -> Result<(), Error> {
         let run =
             entries.into_iter().map(|entry| self.place(entry)).collect::<Result<Vec<_>, _>>()?;
-        self.write(&run)
+        self.write(run)
     }
 
     /// Adds the next batches of a merged segment.
@@ -99,7 +100,7 @@ impl SegmentWriter {
             run.push(self.place(self.entry_of(now)?)?);
             rest = later;
         }
-        self.write(&run)
+        self.write(run)
     }
 
     fn entry_of(&self, batches: &[SharedBatch]) -> Result<NewEntry, Error> {
@@ -131,6 +132,7 @@ impl SegmentWriter {
             body: entry.body,
             position: self.bytes,
             begins: false,
+            synced_end: LogIndex::ZERO,
         };
         self.index.note(&header, placed.max_timestamp(), placed.position, self.index_every_bytes);
         self.log_tail = header.log_tail();
@@ -138,12 +140,15 @@ impl SegmentWriter {
         Ok(placed)
     }
 
-    fn write(&self, run: &[CachedEntry]) -> Result<(), Error> {
-        let Some(first) = run.first() else { return Ok(()) };
+    fn write(&self, mut run: Vec<CachedEntry>) -> Result<(), Error> {
+        let Some(&CachedEntry { position, header, .. }) = run.first() else { return Ok(()) };
         // The envelopes record all earlier entries as synced. That will be true by the time it matters,
         // because the file is synced before it joins a log.
-        let encoded = Encoded::of(run, first.position, self.head.generation, first.header.index());
-        encoded.write(&*self.file, first.position).map_err(Error::io("write segment", &self.path))
+        run.iter_mut().for_each(|cached| cached.synced_end = header.index());
+        let mut bytes = Vec::with_capacity((self.bytes - position) as usize);
+        encode(&run, self.head.generation, &mut bytes);
+        let written = self.file.write_at(&[IoSlice::new(&bytes)], position);
+        written.map_err(Error::io("write segment", &self.path))
     }
 }
 

@@ -128,7 +128,9 @@ impl Index {
 
     /// The indexed entry from which to scan for `offset`, and the byte position of the next one.
     pub(crate) fn interval_of(&self, offset: Offset) -> Option<(Point, Option<u64>)> {
-        Some((self.by_offset(offset)?, self.after_offset(offset).map(|next| next.position)))
+        let (before, after) =
+            self.points.split_at(self.points.partition_point(|point| point.offset <= offset));
+        Some((*before.last()?, after.first().map(|next| next.position)))
     }
 
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<Point> {

@@ -2,13 +2,14 @@
 
 mod head;
 mod index;
-mod page_cache;
 mod partial;
 mod preallocate;
+mod read_ahead;
 mod recycle;
 mod scan;
 mod slice;
 mod timestamps;
+mod write;
 
 use std::io;
 use std::path::PathBuf;
@@ -20,13 +21,13 @@ use tidelog_types::{LogIndex, Offset, Timestamp, canary};
 pub(crate) use head::{Head, HeadError};
 pub(crate) use index::{Index, Point};
 pub(crate) use partial::FileRead;
-pub(crate) use preallocate::torn_bytes;
-pub(crate) use recycle::RECYCLED;
+pub(crate) use preallocate::{Preallocation, torn_bytes};
+pub(crate) use recycle::{RECYCLED, end_mark, is_end_marked};
 pub(crate) use scan::{ScanError, Scanned, Scanner, find_sync_proof};
 pub use slice::SegmentSlice;
 pub(crate) use tidelog_types::batch::newest_in_batch;
 
-use crate::disk::{self, Disk, File, Open};
+use crate::disk::{self, Disk, File, Open, Route};
 use crate::entry::Header;
 use crate::error::Error;
 use crate::full_disk::Failure;
@@ -57,14 +58,17 @@ pub(crate) struct Segment {
     scanned_newest: Mutex<Option<Option<Timestamp>>>,
     /// Caches the append time of the first record, once `segment.ms` has needed it.
     pub(crate) first_record: Mutex<Option<Timestamp>>,
-    /// The position in the file at which the written entries end.
+    /// The position at which the segment's entries end, including late ones.
     end: AtomicU64,
+    /// The position at which the entries in the file end. It trails `end` while entries are late.
+    stored_end: AtomicU64,
     /// The length of an active segment's file. It exceeds `end` if space is preallocated.
     file_end: AtomicU64,
-    /// Whether the space after `end` holds a recycled file's old data instead of zeros.
-    recycled: AtomicBool,
-    /// The byte position below which the kernel was advised to drop this file from the page cache.
-    uncached_end: AtomicU64,
+    /// The position at which a recycled file's old data ends, or 0.
+    leftovers_end: AtomicU64,
+    /// The stored bytes after the last whole block, or nothing if they must be read again. This lock
+    /// is held during a write.
+    partial_block: Mutex<Vec<u8>>,
     /// The byte position up to which the latest consumer's next reads were started early.
     read_ahead_end: AtomicU64,
     /// For each truncation so far, the byte position at which the file was cut. A reader uses this
@@ -99,8 +103,9 @@ impl Segment {
             first_record: Mutex::default(),
             end: AtomicU64::new(end),
             file_end: AtomicU64::new(end),
-            recycled: AtomicBool::new(false),
-            uncached_end: AtomicU64::new(0),
+            stored_end: AtomicU64::new(end),
+            leftovers_end: AtomicU64::new(0),
+            partial_block: Mutex::default(),
             read_ahead_end: AtomicU64::new(0),
             truncations: Mutex::default(),
             dead: AtomicBool::new(false),
@@ -142,6 +147,10 @@ impl Segment {
         self.end.load(Ordering::Acquire)
     }
 
+    pub(crate) fn stored_end(&self) -> u64 {
+        self.stored_end.load(Ordering::Acquire)
+    }
+
     pub(crate) fn has_checkpoint(&self) -> bool {
         self.has_checkpoint.load(Ordering::Acquire)
     }
@@ -175,7 +184,7 @@ impl Segment {
         Ok(file)
     }
 
-    /// Returns the file, opened for writing. The caller holds the flush lock.
+    /// Returns the file, opened for writing.
     pub(crate) fn writer(&self) -> io::Result<Arc<dyn File>> {
         if let Some(file) = &*lock(&self.writer) {
             return Ok(Arc::clone(file));
@@ -198,6 +207,10 @@ impl Segment {
         }
         *lock(&self.file) = None;
         *lock(&self.index) = None;
+        // The caller may hold the log's state lock, so don't wait for a write.
+        if let Ok(mut partial_block) = self.partial_block.try_lock() {
+            *partial_block = Vec::new();
+        }
     }
 
     /// Runs a lookup in the index, loading or rebuilding the index first if necessary. May block.
@@ -240,7 +253,7 @@ impl Segment {
         *lock(&self.index) = Some(index);
     }
 
-    /// Adds newly written entries to the index, and makes them visible to readers.
+    /// Adds newly written entries to the index and to the size of the segment.
     pub(crate) fn extend<'a>(
         &self,
         entries: impl Iterator<Item = (&'a Header, Option<Timestamp>, u64)>,
@@ -327,31 +340,29 @@ impl Segment {
     }
 
     fn scanner(&self, position: u64, chunk: usize) -> Result<Scanner, Error> {
-        Ok(Scanner::new(self.file()?, self.head.generation, position, self.end(), chunk))
+        Ok(Scanner::new(self.file()?, self.head.generation, position, self.stored_end(), chunk))
     }
 
-    /// Starts a scan at the first entry. The scan opens the file separately, so it does not affect
-    /// the file handle and index that are cached for other readers. May block.
-    pub(crate) fn scan_separately(&self, chunk: usize) -> Result<Scanner, Error> {
+    /// Starts a scan at the first entry, or returns `None` if the file is missing. The scan opens
+    /// the file separately, so it does not affect the file handle and index that are cached for
+    /// other readers. May block.
+    pub(crate) fn scan_if_exists(
+        &self,
+        chunk: usize,
+        route: Route,
+    ) -> Result<Option<Scanner>, Error> {
         let truncations = self.truncations();
-        let file = disk::open_to_read(&*self.disk, &self.path);
-        let file = file.map_err(Error::io("open segment", &self.path))?;
-        let (start, end) = (Head::BYTES as u64, self.end());
-        Ok(Scanner::new(file, self.head.generation, start, end, chunk).since(truncations))
+        let file = match disk::open_by(&*self.disk, &self.path, route) {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file.map_err(Error::io("open segment", &self.path))?,
+        };
+        let (start, end) = (Head::BYTES as u64, self.stored_end());
+        Ok(Some(Scanner::new(file, self.head.generation, start, end, chunk).since(truncations)))
     }
 
-    /// Like [`Segment::scan_separately`], but returns `None` if the file is missing.
-    pub(crate) fn scan_if_exists(&self, chunk: usize) -> Result<Option<Scanner>, Error> {
-        match self.scan_separately(chunk) {
-            Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
-            scanner => scanner.map(Some),
-        }
-    }
-
-    /// Whether the header on disk still matches the one in memory. It opens a separate file handle.
-    /// May block.
+    /// Whether the header on the device still matches the one in memory. May block.
     pub(crate) fn head_is_valid(&self) -> Result<bool, Error> {
-        let file = disk::open_to_read(&*self.disk, &self.path);
+        let file = disk::open_by(&*self.disk, &self.path, Route::Direct);
         let file = file.map_err(Error::io("open segment", &self.path))?;
         let mut head = [0; Head::BYTES];
         let read = disk::read(&*file, &mut head, 0).map_err(|err| self.read_error(0, err))?;
@@ -422,7 +433,9 @@ impl Segment {
     pub(crate) fn truncate(&self, end: u64) {
         lock(&self.truncations).push(end);
         self.end.store(end, Ordering::Release);
+        self.set_stored_end(end);
         self.ends_at(end);
+        lock(&self.partial_block).clear();
         *lock(&self.first_record) = None;
         *lock(&self.newest) = None;
         *lock(&self.scanned_newest) = None;

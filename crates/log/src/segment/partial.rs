@@ -23,6 +23,8 @@ pub(crate) struct FileRead {
     pub(crate) batches: Vec<SharedBatch>,
     /// Where they are in the file.
     pub(crate) bytes: Range<u64>,
+    /// The size of the buffers that the batches keep alive.
+    pub(crate) buffer_bytes: u64,
     pub(crate) source: Source,
 }
 
@@ -63,7 +65,8 @@ impl Segment {
         parts.iter().zip(&ranges[wanted]).all(has_verified_head).then_some(())?;
         let stamp = |part| SharedBatch::stamped(part).appended_at(envelope.header.append_time);
         let batches = parts.into_iter().map(stamp).collect();
-        Some(FileRead { batches, bytes: position..position + length as u64, source })
+        let buffer_bytes = length as u64;
+        Some(FileRead { batches, bytes: position..position + buffer_bytes, buffer_bytes, source })
     }
 
     /// The entry that holds `from`, if it is large and may not be wanted whole.

@@ -1,17 +1,12 @@
-//! Preallocation: zeros after a segment's last entry, so that small appends don't grow the file.
-//!
-//! If a file has grown, `fdatasync` must also write its metadata. On one disk, syncing a 1.2 KB
-//! write took 300 µs when the file grew and 185 µs when it didn't. So a small write that grows the
-//! file also writes zeros after itself. A large write doesn't, because the zeros would add to its
-//! I/O. The zeros are truncated when the segment is closed, and by recovery.
+//! Preallocation: space after a segment's last entry, which reads as zeros. It is truncated when the
+//! segment is closed, and by recovery.
 
-use std::io::{self, IoSlice};
-use std::ops::Range;
+use std::io;
 use std::sync::atomic::Ordering;
 
 use super::Segment;
-use super::recycle::is_end_marked;
-use crate::disk::{self, File, Open};
+use super::recycle::{END_MARK_BYTES, is_end_marked};
+use crate::disk::{self, BLOCK_BYTES, BlockWriter, File, Route};
 use crate::envelope::ALIGN;
 use crate::full_disk::Failure;
 
@@ -19,74 +14,78 @@ use crate::full_disk::Failure;
 /// only as many bytes as it already holds.
 const PREALLOCATE_BYTES_MAX: u64 = 256 * 1024;
 
-/// Space is preallocated only after writes of at most this many bytes.
-const SMALL_BYTES_MAX: u64 = 32 * 1024;
-
-/// The allocation unit of most file systems.
-pub(super) const BLOCK_BYTES: u64 = 4096;
-
 /// The read size when checking whether the rest of a file is all zeros.
 const CHUNK_BYTES: u64 = 64 * 1024;
 
+/// How space is preallocated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Preallocation {
+    /// By writing zeros, so that the `fdatasync` of a later write need not write the file's metadata.
+    /// On one disk, syncing 1.2 kB took 300 µs when the file grew, and 185 µs when it didn't.
+    Zeros,
+    /// By reserving blocks, which needs no I/O. A later write then cannot find the disk full.
+    Reserved,
+}
+
 impl Segment {
-    /// Preallocates space after the entries written from `start` to `end`, if that write was small
-    /// and grew the file. The caller holds the flush lock.
-    pub(crate) fn preallocate(&self, file: &dyn File, start: u64, end: u64) -> io::Result<()> {
-        if end <= self.file_end.load(Ordering::Relaxed) {
+    /// Whether the file is long enough for a write of entries up to the position `end`.
+    pub(crate) fn has_room_to(&self, end: u64) -> bool {
+        (end + END_MARK_BYTES).next_multiple_of(BLOCK_BYTES as u64) <= self.file_end()
+    }
+
+    /// Extends the file beyond the position `end`, unless it has room for entries up to there. The
+    /// caller holds the flush lock.
+    pub(crate) fn preallocate(&self, end: u64, how: Preallocation) -> Result<(), Failure> {
+        if self.has_room_to(end) {
             return Ok(());
         }
-        self.ends_at(end);
-        if end - start > SMALL_BYTES_MAX {
-            return Ok(());
-        }
-        let preallocated_end = (end + end.min(PREALLOCATE_BYTES_MAX)).next_multiple_of(BLOCK_BYTES);
-        let zeros = vec![0; (preallocated_end - end) as usize];
-        match file.write_at(&[IoSlice::new(&zeros)], end).map_err(Failure::of_write) {
-            Ok(()) => {
-                self.file_end.store(preallocated_end, Ordering::Relaxed);
-                Ok(())
+        let (file, start) = (self.writer()?, self.file_end());
+        let new_end = (end + end.min(PREALLOCATE_BYTES_MAX)).next_multiple_of(BLOCK_BYTES as u64);
+        let extended = match how {
+            Preallocation::Zeros => {
+                let start = start.next_multiple_of(BLOCK_BYTES as u64);
+                let mut zeros = BlockWriter::new(&*file, start, Route::Direct);
+                zeros.pad_to(new_end);
+                zeros.finish().map(|_| ())
             }
-            // The disk is full, and preallocation is optional. Remove the zeros that were written,
-            // so that log entries can use that space.
-            Err(Failure::Full(_)) => self.truncate_file(file, end),
-            Err(Failure::Final(err)) => Err(err),
+            Preallocation::Reserved => file.allocate(start..new_end),
+        };
+        let extended = extended.map_err(Failure::of_write);
+        match extended {
+            Ok(()) => self.file_end.store(new_end, Ordering::Relaxed),
+            // Free the part that fitted, so that entries can use that space.
+            Err(Failure::Full(_)) => file.set_len(start)?,
+            Err(Failure::Final(_)) => {}
         }
+        extended
     }
 
     /// Truncates the file after its last entry. Returns whether anything was removed, in which case
     /// the file must be synced. The caller holds the flush lock.
     pub(crate) fn release_preallocated(&self) -> io::Result<bool> {
-        let end = self.end();
-        if self.file_end.load(Ordering::Relaxed) <= end {
-            return Ok(false);
+        let has_more = self.file_end() > self.end();
+        if has_more {
+            self.truncate_file()?;
         }
-        self.truncate_file(&*self.writer()?, end)?;
-        Ok(true)
+        Ok(has_more)
     }
 
-    /// Durably overwrites the given byte ranges of the file with zeros. They must hold only the
-    /// padding between entries.
-    pub(crate) fn zero_padding(&self, places: &[Range<u64>]) -> io::Result<()> {
-        let file = self.disk.open(&self.path, Open::Write)?;
-        for place in places {
-            let zeros = vec![0; (place.end - place.start) as usize];
-            file.write_at(&[IoSlice::new(&zeros)], place.start)?;
-        }
-        file.sync_data()
-    }
-
-    /// Truncates the file to `end`, which must not cut off any entry. The caller holds the flush
-    /// lock.
-    pub(crate) fn truncate_file(&self, file: &dyn File, end: u64) -> io::Result<()> {
-        file.set_len(end)?;
-        self.ends_at(end);
+    /// Truncates the file after its last entry. The caller holds the flush lock.
+    pub(crate) fn truncate_file(&self) -> io::Result<()> {
+        assert_eq!(self.stored_end(), self.end(), "late entries keep their reserved space");
+        self.writer()?.set_len(self.end())?;
+        self.ends_at(self.end());
         Ok(())
     }
 
     /// Records that the file ends at `end`, with no preallocated or recycled space after it.
     pub(super) fn ends_at(&self, end: u64) {
         self.file_end.store(end, Ordering::Relaxed);
-        self.recycled.store(false, Ordering::Relaxed);
+        self.leftovers_end.store(0, Ordering::Relaxed);
+    }
+
+    fn file_end(&self) -> u64 {
+        self.file_end.load(Ordering::Relaxed)
     }
 }
 

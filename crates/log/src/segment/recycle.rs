@@ -11,18 +11,20 @@
 //! | header | entries | end marker: inverted generation, 8 bytes | zeros to block end | old data |
 //! ```
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::preallocate::BLOCK_BYTES;
 use super::{Head, Segment};
-use crate::disk::{self, Disk, File, Open};
+use crate::disk::{self, Disk, File, Open, Route};
 use crate::full_disk::Failure;
 
 /// The file name extension of a deleted segment's file that is kept for reuse.
 pub(crate) const RECYCLED: &str = "spare";
+
+/// The size of the marker after the entries of a reused file.
+pub(super) const END_MARK_BYTES: u64 = 8;
 
 impl Segment {
     /// Like [`Segment::create`], but reuses the file at `source`. The file is renamed only after
@@ -46,11 +48,12 @@ impl Segment {
         }
         let start = Head::BYTES as u64;
         let segment = Self::new(Arc::clone(disk), path, head, Some(Arc::clone(&file)), start);
-        segment.file_end.store(file.len()?, Ordering::Relaxed);
-        segment.recycled.store(true, Ordering::Relaxed);
-        let (head, mark) = (head.encode(), segment.end_mark(start));
-        let named = file
-            .write_at(&[IoSlice::new(&head), IoSlice::new(&mark)], 0)
+        let bytes = file.len()?;
+        segment.file_end.store(bytes, Ordering::Relaxed);
+        segment.leftovers_end.store(bytes, Ordering::Relaxed);
+        // A write without entries has the header and the marker.
+        let named = segment
+            .write(Route::Direct, |_| {})
             .and_then(|()| file.sync_all())
             .and_then(|()| disk.rename(source, &segment.path));
         match named.map_err(Failure::of_write) {
@@ -62,20 +65,6 @@ impl Segment {
         Ok(Some(segment))
     }
 
-    /// Returns the marker that separates the entries of a reused file from the old data after them.
-    /// `end` is the byte position at which the entries end. The result is empty if no old data
-    /// follows. The caller holds the flush lock.
-    ///
-    /// The marker is padded with zeros to the end of its disk block. Otherwise the kernel would
-    /// have to read the rest of that block from disk in order to write it.
-    pub(crate) fn end_mark(&self, end: u64) -> Vec<u8> {
-        let Some(file_end) = self.leftovers_behind(end) else { return Vec::new() };
-        let mut mark = end_mark(self.head.generation).to_vec();
-        let block_end = (end + mark.len() as u64).next_multiple_of(BLOCK_BYTES);
-        mark.resize((block_end.min(file_end) - end) as usize, 0);
-        mark
-    }
-
     /// Whether a read has found corruption in this file. Its blocks may be bad, so it is not
     /// recycled.
     pub(crate) fn has_shown_damage(&self) -> bool {
@@ -85,25 +74,24 @@ impl Segment {
     /// Whether the file still holds data from before it was recycled. The caller holds the flush
     /// lock.
     pub(crate) fn holds_leftovers(&self) -> bool {
-        self.leftovers_behind(self.end()).is_some()
+        self.has_leftovers_after(self.end())
     }
 
-    /// The file's length, if this is a reused file that still has a deleted segment's data after
-    /// byte `position`.
-    fn leftovers_behind(&self, position: u64) -> Option<u64> {
-        let file_end = self.file_end.load(Ordering::Relaxed);
-        (self.recycled.load(Ordering::Relaxed) && position < file_end).then_some(file_end)
+    /// Whether this is a reused file that still has a deleted segment's data after byte `position`.
+    pub(super) fn has_leftovers_after(&self, position: u64) -> bool {
+        position < self.leftovers_end.load(Ordering::Relaxed)
     }
 }
 
 /// Whether the bytes at `position` are the marker that separates a reused file's entries from its
 /// old data.
-pub(super) fn is_end_marked(file: &dyn File, generation: u64, position: u64) -> io::Result<bool> {
-    let mut found = [0; 8];
+pub(crate) fn is_end_marked(file: &dyn File, generation: u64, position: u64) -> io::Result<bool> {
+    let mut found = [0; END_MARK_BYTES as usize];
     let read = disk::read(file, &mut found, position)?;
     Ok(found[..read] == end_mark(generation))
 }
 
-const fn end_mark(generation: u64) -> [u8; 8] {
+/// The marker that follows the entries of a reused file.
+pub(crate) const fn end_mark(generation: u64) -> [u8; END_MARK_BYTES as usize] {
     (!generation).to_be_bytes()
 }

@@ -85,6 +85,8 @@ pub(crate) struct Scanner {
     skips_bodies: bool,
     /// Where the reads so far have found their bytes, if the caller wants to know.
     source: Option<Source>,
+    /// The total size of the reads so far.
+    read_bytes: u64,
 }
 
 impl Scanner {
@@ -110,7 +112,20 @@ impl Scanner {
             truncations: 0,
             skips_bodies: false,
             source: None,
+            read_bytes: 0,
         }
+    }
+
+    /// A scan from the same position that takes its entries from `bytes`, which belong at `start`.
+    pub(crate) fn over(&self, start: u64, bytes: Bytes) -> Self {
+        let end = start + bytes.len() as u64;
+        let scanner = Self::new(Arc::clone(&self.file), self.generation, self.position, end, 0);
+        Self { chunk: bytes, chunk_position: start, ..scanner }
+    }
+
+    /// Continues the scan at a later `position`.
+    pub(crate) const fn advance_to(&mut self, position: u64) {
+        self.position = position;
     }
 
     /// Makes the scan's first read end at byte position `end`, and keeps later reads small. The scan
@@ -124,12 +139,17 @@ impl Scanner {
 
     /// Continues with `next`, which scans the following segment.
     pub(crate) fn continue_with(&mut self, next: Self) {
-        *self = Self { source: self.source, ..next };
+        *self = Self { source: self.source, read_bytes: self.read_bytes, ..next };
     }
 
     /// Where the scan has found its bytes.
     pub(crate) fn source(&self) -> Source {
         self.source.unwrap_or(Source::Disk)
+    }
+
+    /// The total size of the buffers that the scan has read into.
+    pub(crate) const fn read_bytes(&self) -> u64 {
+        self.read_bytes
     }
 
     /// Whether the next entry has a body of more than `bytes_max` bytes that is not read yet.
@@ -305,6 +325,7 @@ impl Scanner {
         self.next_bytes = (self.next_bytes * 2).min(self.chunk_bytes);
         self.chunk = self.read(wanted).map_err(ScanError::Io)?;
         self.chunk_position = self.position;
+        self.read_bytes += wanted as u64;
         Ok(self.chunk.slice(..bytes.min(self.chunk.len())))
     }
 

@@ -2,7 +2,8 @@
 //!
 //! It behaves as badly as POSIX allows. A change is durable only after its own file or directory is
 //! synced. Unsynced operations survive a power loss in any combination. After a failed sync the
-//! data is lost, even though the next sync succeeds.
+//! data is lost, even though the next sync succeeds. A direct write is no safer than another one,
+//! because the device has a volatile cache too.
 
 mod image;
 mod timeline;
@@ -15,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 pub use image::{Image, Inode};
 pub use timeline::{CrashPlan, Op, Timeline};
 
-use crate::disk::{Disk, File, Open};
+use crate::disk::{BLOCK_BYTES, Disk, File, Open, Route};
 
 /// A kind of disk operation that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +77,9 @@ struct Inner {
     /// Incremented on each crash, which invalidates the handles opened before it.
     epoch: u64,
     handles: usize,
-    uncached_bytes: u64,
+    /// The file, the byte and the mask of each bit that is flipped only below the page cache.
+    hidden_flips: Vec<(Inode, usize, u8)>,
+    direct_bytes: u64,
     read_bytes: u64,
 }
 
@@ -155,10 +158,10 @@ impl SimDisk {
         self.lock().handles
     }
 
-    /// The number of bytes that callers asked to drop from the page cache.
+    /// The number of bytes that were written past the page cache.
     #[must_use]
-    pub fn uncached_bytes(&self) -> u64 {
-        self.lock().uncached_bytes
+    pub fn direct_bytes(&self) -> u64 {
+        self.lock().direct_bytes
     }
 
     /// The number of bytes that were read from files.
@@ -221,6 +224,14 @@ impl SimDisk {
         if let Some(byte) = inner.timeline.durable_mut().file_mut(file).get_mut(byte) {
             *byte ^= mask;
         }
+        Ok(())
+    }
+
+    /// Flips one bit for the readers of the device, while the page cache keeps the intact page.
+    pub fn flip_below_cache(&self, path: &Path, bit: u64) -> io::Result<()> {
+        let mut inner = self.lock();
+        let file = inner.now.find(path)?;
+        inner.hidden_flips.push((file, (bit / 8) as usize, 1 << (bit % 8)));
         Ok(())
     }
 
@@ -288,7 +299,7 @@ impl Disk for SimDisk {
         inner.check(Action::Open, path)?;
         let file = match (inner.now.find(path), open) {
             (Ok(_), Open::Create) => return Err(io::ErrorKind::AlreadyExists.into()),
-            (Ok(inode), Open::Write | Open::Read) => {
+            (Ok(inode), Open::Write | Open::Read | Open::Device) => {
                 inner.now.file(inode)?;
                 inode
             }
@@ -302,7 +313,7 @@ impl Disk for SimDisk {
         };
         inner.handles += 1;
         let (disk, path, epoch) = (self.clone(), path.to_owned(), inner.epoch);
-        Ok(Arc::new(SimFile { disk, file, path, epoch, writes: open != Open::Read }))
+        Ok(Arc::new(SimFile { disk, file, path, epoch, open }))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -384,7 +395,7 @@ struct SimFile {
     /// The path that the file was opened with. Injected faults select files by this path.
     path: PathBuf,
     epoch: u64,
-    writes: bool,
+    open: Open,
 }
 
 impl SimFile {
@@ -398,7 +409,7 @@ impl SimFile {
 
     fn lock_to_write(&self, action: Action) -> io::Result<MutexGuard<'_, Inner>> {
         let mut inner = self.lock()?;
-        if !self.writes {
+        if matches!(self.open, Open::Read | Open::Device) {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
         inner.check(action, &self.path)?;
@@ -424,6 +435,12 @@ impl File for SimFile {
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let read = buffer.len().min(bytes.len() - start);
         buffer[..read].copy_from_slice(&bytes[start..start + read]);
+        if self.open == Open::Device {
+            for (_, byte, mask) in inner.hidden_flips.iter().filter(|flip| flip.0 == self.file) {
+                let found = byte.checked_sub(start).and_then(|at| buffer[..read].get_mut(at));
+                found.into_iter().for_each(|byte| *byte ^= mask);
+            }
+        }
         inner.read_bytes += read as u64;
         Ok(read)
     }
@@ -442,6 +459,24 @@ impl File for SimFile {
         }
         inner.perform(Op::Write { file: self.file, position, bytes });
         if full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    fn write_blocks(&self, blocks: &[u8], position: u64, route: Route) -> io::Result<()> {
+        let numbers = [blocks.as_ptr().addr(), blocks.len(), position as usize];
+        assert!(numbers.iter().all(|n| n.is_multiple_of(BLOCK_BYTES)), "blocks are aligned");
+        self.write_at(&[IoSlice::new(blocks)], position)?;
+        if route == Route::Direct {
+            self.lock()?.direct_bytes += blocks.len() as u64;
+        }
+        Ok(())
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        let mut inner = self.lock_to_write(Action::Write)?;
+        let len = inner.now.file(self.file)?.len() as u64;
+        let bytes = range.end.clamp(len, len.saturating_add(inner.free_bytes()));
+        inner.perform(Op::SetLen { file: self.file, bytes });
+        if bytes < range.end { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -466,11 +501,5 @@ impl File for SimFile {
     /// The simulated disk has no hard links.
     fn links(&self) -> io::Result<u64> {
         Ok(1)
-    }
-
-    fn uncache(&self, range: Range<u64>) {
-        if let Ok(mut inner) = self.lock() {
-            inner.uncached_bytes += range.end - range.start;
-        }
     }
 }

@@ -108,6 +108,12 @@ pub enum CrashPlan {
         /// The byte position, within the write, at which the lost bytes start.
         at: usize,
     },
+    /// One write leaves garbage in its first sector, as on a device that does not write sectors
+    /// atomically. That also destroys the synced bytes that the write repeated.
+    Garble {
+        /// The position of the write among the unsynced operations.
+        nth: usize,
+    },
     /// Each operation is lost, torn or kept at random, using this seed.
     Random(u64),
 }
@@ -192,6 +198,7 @@ impl Timeline {
                 CrashPlan::KeepOne(nth) if n != nth => {}
                 CrashPlan::Tear { nth, keep } if n == nth => tear(&mut image, op, keep),
                 CrashPlan::Hole { nth, at } if n == nth => hole(&mut image, op, at),
+                CrashPlan::Garble { nth } if n == nth => garble(&mut image, op),
                 CrashPlan::Random(_) => match (rng.below(4), op) {
                     (0, _) => {}
                     (1, Op::Write { bytes, .. }) => {
@@ -205,7 +212,8 @@ impl Timeline {
                 CrashPlan::LoseOne(_)
                 | CrashPlan::KeepOne(_)
                 | CrashPlan::Tear { .. }
-                | CrashPlan::Hole { .. } => image.apply(op),
+                | CrashPlan::Hole { .. }
+                | CrashPlan::Garble { .. } => image.apply(op),
             }
         }
         image
@@ -227,6 +235,13 @@ fn hole(image: &mut Image, op: &Op, at: usize) {
             let bytes = bytes[behind..].to_vec();
             image.apply(&Op::Write { file: *file, position: position + behind as u64, bytes });
         }
+    }
+}
+
+fn garble(image: &mut Image, op: &Op) {
+    if let Op::Write { file, position, bytes } = op {
+        let bytes = bytes.iter().take(SECTOR_BYTES).map(|byte| !byte).collect();
+        image.apply(&Op::Write { file: *file, position: *position, bytes });
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tidelog_types::{NodeId, RaftGroupId};
 
 use super::record::{Record, VoteRecord};
-use crate::disk::{self, Disk, File, Open};
+use crate::disk::{self, Disk, File, Open, Route};
 use crate::error::OpenError;
 use crate::full_disk::Failure;
 use crate::wire::Reader;
@@ -141,12 +141,12 @@ impl VotesFile {
         Ok((Self { disk, path, file, node, generation, next, unsealed: true }, groups))
     }
 
-    /// Rereads the whole file, and describes any corruption in it.
+    /// Rereads the whole file from the device, and describes any corruption in it.
     ///
     /// # Errors
     /// A read failed for a reason other than corruption.
     pub(super) fn damage(&self) -> io::Result<Option<String>> {
-        let bytes = match disk::read_all(&*self.disk, &self.path) {
+        let bytes = match disk::read_all_by(&*self.disk, &self.path, Route::Direct) {
             Ok(bytes) => bytes,
             Err(err) if disk::is_unreadable(&err) => {
                 return Ok(Some(format!("{} cannot be read: {err}", self.path.display())));

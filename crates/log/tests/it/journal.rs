@@ -30,8 +30,12 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn new() -> Self {
+        Self::with_cache(1 << 20)
+    }
+
+    pub(crate) fn with_cache(bytes: u64) -> Self {
         let disk = SimDisk::new();
-        let node = Node::stepped(&disk).segment_bytes(1 << 20);
+        let node = Node::stepped(&disk).segment_bytes(1 << 20).cache_bytes(bytes);
         let logs = create_logs(&node);
         node.env.votes.journal().set_logs_min(Some(1));
         Self { disk, node, logs, completions: Completions::default() }
@@ -84,7 +88,7 @@ impl Fixture {
     }
 }
 
-fn id(number: u32) -> RaftGroupId {
+pub(crate) fn id(number: u32) -> RaftGroupId {
     RaftGroupId::new(group().topic, PartitionId(number))
 }
 
@@ -94,7 +98,7 @@ fn files_of(number: u32) -> String {
     id(number).to_string()
 }
 
-fn create_logs(node: &Node) -> Vec<Arc<Log>> {
+pub(crate) fn create_logs(node: &Node) -> Vec<Arc<Log>> {
     let create = |n| Log::create(node.env.clone(), id(n), node.config.clone()).unwrap();
     (0..LOGS).map(create).collect()
 }
@@ -242,7 +246,7 @@ fn a_failed_journal_falls_back_to_syncing_the_segments() {
 fn a_disk_without_room_for_the_journal_still_takes_entries() {
     let it = Fixture::new();
     let used: usize = it.disk.image().listing().iter().map(|(_, bytes)| bytes).sum();
-    it.disk.limit(used as u64 + 2_000);
+    it.disk.limit(used as u64 + u64::from(LOGS) * 4096);
     it.round();
     assert_eq!(it.completions.ok(), LOGS as usize);
     assert!(it.files().is_empty());
@@ -255,7 +259,7 @@ fn a_full_disk_makes_journaled_appends_wait() {
     let it = Fixture::new();
     it.round();
     it.disk.limit(0);
-    it.round();
+    it.round_of(5_000);
     assert_eq!(it.completions.all().len(), LOGS as usize);
     assert!(it.logs.iter().all(|log| log.waits_for_space()));
     it.disk.limit(u64::MAX);

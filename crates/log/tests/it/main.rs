@@ -14,6 +14,7 @@ mod full;
 mod golden;
 mod journal;
 mod journal_reuse;
+mod late;
 mod many_keys;
 mod merging;
 mod page_cache;

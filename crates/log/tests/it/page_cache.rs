@@ -1,7 +1,7 @@
-//! What the log keeps in the page cache, and how much it reads from there.
+//! What the log keeps in its own cache and in the page cache, and how much it reads from its files.
 
-use tidelog_log::Log;
 use tidelog_log::sim::SimDisk;
+use tidelog_log::{DamagedFile, Log, Scrub, Scrubbed};
 use tidelog_types::batch::Info;
 use tidelog_types::{Durability, Offset};
 
@@ -16,31 +16,106 @@ fn write_mib(log: &Log, count: usize) {
     }
 }
 
-#[test]
-fn pages_are_dropped_once_and_only_without_expected_readers() {
-    let disk = SimDisk::new();
-    let log = Node::start(&disk).segment_bytes(64 * MIB).create();
-    write_mib(&log, 3);
-    assert_eq!(disk.uncached_bytes(), 0);
-    log.expect_readers(false);
-    write_mib(&log, 2);
-    assert_eq!(disk.uncached_bytes(), 4 * MIB, "all but the step that is written to");
-    log.expect_readers(true);
-    write_mib(&log, 3);
-    assert_eq!(disk.uncached_bytes(), 4 * MIB);
+fn read_mib(log: &Log, from: u64) -> Vec<bytes::Bytes> {
+    log.read(Offset(from), log.written_end(), MIB as usize).unwrap().batches
 }
 
 #[test]
-fn deferred_writes_leave_the_page_cache_once_synced() {
+fn writes_bypass_the_page_cache_unless_a_reader_lags() {
     let disk = SimDisk::new();
-    let node = Node::start(&disk).segment_bytes(64 * MIB);
+    let node = Node::start(&disk).segment_bytes(64 * MIB).cache_bytes(3 * MIB);
     let log = node.create();
-    log.set_durability(Durability::Replicated);
+    let is_direct = || {
+        let before = disk.direct_bytes();
+        write_mib(&log, 4);
+        disk.direct_bytes() > before
+    };
+    assert!(is_direct());
+    read_mib(&log, 3);
+    assert!(is_direct(), "the cache has served the reader");
+    read_mib(&log, 0);
+    node.config.cache.age();
+    assert!(!is_direct());
+    node.config.cache.age();
+    assert!(is_direct(), "the reader has gone");
     log.expect_readers(false);
+    read_mib(&log, 0);
+    assert!(is_direct(), "a follower has no readers");
+}
+
+#[test]
+fn an_append_without_an_fsync_does_not_wait_for_the_device() {
+    let disk = SimDisk::new();
+    let log = Node::start(&disk).segment_bytes(64 * MIB).create();
+    log.set_durability(Durability::Replicated);
     write_mib(&log, 3);
-    assert_eq!(disk.uncached_bytes(), 0);
-    node.env.votes.tick();
-    assert_eq!(disk.uncached_bytes(), 2 * MIB);
+    assert_eq!((log.written_end(), disk.direct_bytes()), (Offset(3), 0));
+}
+
+#[test]
+fn a_second_reader_gets_the_verified_batches_of_the_first() {
+    let disk = SimDisk::new();
+    let node = Node::start(&disk).segment_bytes(64 * MIB).cache_bytes(8 * MIB);
+    let log = node.create();
+    write_mib(&log, 40);
+    for from in 0..30 {
+        let (first, read_bytes) = (read_mib(&log, from), disk.read_bytes());
+        assert_eq!((read_mib(&log, from), disk.read_bytes()), (first, read_bytes));
+        assert!(node.config.cache.used() <= 8 * MIB);
+    }
+    assert!(log.is_in_memory(Offset(37)), "a replay leaves room for the recent entries");
+    drop(log);
+    assert_eq!(node.config.cache.used(), 0);
+}
+
+#[test]
+fn followers_leave_most_of_the_cache_to_leaders() {
+    let disk = SimDisk::new();
+    let node = Node::start(&disk).segment_bytes(64 * MIB).cache_bytes(16 * MIB);
+    let log = node.create();
+    log.expect_readers(false);
+    write_mib(&log, 20);
+    assert_eq!(node.config.cache.used() / MIB, 3);
+}
+
+#[test]
+fn a_scrub_finds_corruption_below_cached_pages() {
+    let cases = [
+        (path(0, "log"), 500, DamagedFile::Entries),
+        (path(0, "log"), 20, DamagedFile::Entries),
+        (path(5, "start"), 30, DamagedFile::Start),
+    ];
+    for (file, byte, place) in cases {
+        let disk = SimDisk::new();
+        let node = Node::start(&disk);
+        let log = node.create();
+        fill(&log, 1, 12);
+        put_checkpoints(&log);
+        disk.flip_below_cache(&file, byte * 8).unwrap();
+        let mut scrub = Scrub::new(log);
+        let mut steps = std::iter::repeat_with(|| scrub.step(700).unwrap());
+        let found = steps.find(|step| !matches!(step, Scrubbed::Clean(_)));
+        assert!(matches!(&found, Some(Scrubbed::Damaged(it)) if it.place == place), "{found:?}");
+
+        disk.flip_below_cache(&data().join("votes.log"), 100 * 8).unwrap();
+        assert!(node.env.votes.scrub().unwrap().is_some());
+    }
+}
+
+#[test]
+fn a_scrub_confirms_corruption_that_only_the_page_cache_has() {
+    let disk = SimDisk::new();
+    let log = Node::start(&disk).cache_bytes(0).create();
+    fill(&log, 1, 12);
+    disk.flip(&path(0, "log"), 300 * 8).unwrap();
+    disk.flip_below_cache(&path(0, "log"), 300 * 8).unwrap();
+    assert!(log.read(Offset(0), Offset(2), 1).unwrap_err().is_damage());
+    let mut scrub = Scrub::new(log);
+    let mut steps = std::iter::repeat_with(|| scrub.step(700).unwrap());
+    assert!(matches!(
+        steps.find(|it| !matches!(it, Scrubbed::Clean(_))),
+        Some(Scrubbed::Damaged(_))
+    ));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use tidelog_log::dump;
 use tidelog_log::sim::{CrashPlan, Op, SimDisk};
+use tidelog_types::Durability;
 
 use crate::support::*;
 
@@ -46,4 +47,26 @@ fn a_segment_that_is_closed_ends_with_its_entries_whatever_the_power_does() {
         assert_eq!(disk.file_len(&path).unwrap(), segment.bytes);
         assert_eq!(entries_end(&disk, &path), segment.bytes);
     }
+}
+
+/// XFS would answer such a write by holding back up to the size of the file again.
+#[test]
+fn no_write_through_the_page_cache_grows_a_segment() {
+    let disk = SimDisk::new();
+    let log = Node::start(&disk).segment_bytes(64 << 20).create();
+    log.set_durability(Durability::Replicated);
+    disk.record();
+    for bytes in [100, 3_000_000, 40_000, 900_000, 100] {
+        log.append(vec![next_records(&log.log_tail(), 1, 1, bytes)], must_succeed()).unwrap();
+    }
+    let (mut length, mut written) = (0, 0);
+    for op in disk.recorded() {
+        match op {
+            Op::SetLen { bytes, .. } => length = bytes,
+            Op::Write { position, bytes, .. } => written = position + bytes.len() as u64,
+            _ => {}
+        }
+        assert!(written <= length, "{written} bytes in a file of {length}");
+    }
+    assert!(written > 3_900_000);
 }

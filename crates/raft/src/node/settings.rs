@@ -79,7 +79,7 @@ impl NodeConfig {
             cluster_id,
             address: None,
             data_dir,
-            tail_cache_bytes: 64 * 1024 * 1024,
+            tail_cache_bytes: 320 * 1024 * 1024,
             commands_segment_bytes: 4 * 1024 * 1024,
             heartbeat: Duration::from_millis(500),
             election_min: Duration::from_millis(3_000),

@@ -115,7 +115,7 @@ pub(super) async fn track_leadership(
         }
         let timer_starts = election.set_awake(coverage != Coverage::Following);
         if let Some(log) = log.upgrade() {
-            // Consumers and followers read from the leader, so only its writes are worth caching.
+            // Consumers and followers read from the leader, so its entries stay cached longer.
             log.expect_readers(leads);
         }
         let mut next_check = Instant::now() + check_delay(now, quorum_silence, since.elapsed());

@@ -11,7 +11,7 @@ use tidelog_core::limits::memory::{
     COMPACT_BYTES, FETCH_COPIES, IN_FLIGHT_COPIES, MEMORY_BASE, OPEN_FILES_BASE, decompressed_bytes,
 };
 use tidelog_core::limits::*;
-use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
+use tidelog_log::cache::UNSTORED_BYTES_MAX;
 
 use super::limit_rows::{Row, rows};
 
@@ -45,7 +45,7 @@ in its log, in `tidelog_limit_reached_total` and in `cluster health`.
 These limits bound a broker's memory. The maximum is the sum of:
 
 - {} for the broker itself
-- `storage.tail_cache`, and {} for entries that wait for a slow disk
+- `storage.tail_cache`, or {} for entries that wait for a slow disk if that is more
 - {IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes` and `limits.receive_bytes`
 - `limits.receive_bytes` again for uncommitted messages, if the AMQP listener is on
 - `limits.fetch_bytes` again for fetch sessions, if the Kafka listener is on
@@ -101,7 +101,7 @@ files than that share, the broker logs one warning, closes idle files and reopen
 file that has unsynced writes before it closes it, so a low limit costs throughput and not durability.
 ",
         size(MEMORY_BASE),
-        size(UNFLUSHED_BYTES_MAX),
+        size(UNSTORED_BYTES_MAX),
         size(RemoteConfig::OBJECT_BYTES_MAX),
         size(decompressed_bytes(&Config::default())),
         size(FETCH_COPIES * SUBSCRIBE_BYTES_MAX as u64),

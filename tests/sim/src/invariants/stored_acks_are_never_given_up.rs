@@ -4,13 +4,15 @@
 //! the other copies. So each election is checked against the partition's last acknowledged record,
 //! which is the first one to go. The disks of stopped brokers count too.
 //!
-//! The check searches the raw bytes, so it does not depend on the code under test.
+//! The check searches the raw bytes of the segments, so it hardly depends on the code under test.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use bytes::Bytes;
 use memchr::memmem;
-use tidelog_log::sim::Image;
+use tidelog_log::dump;
+use tidelog_log::sim::{Image, SimDisk};
 use tidelog_types::BrokerId;
 
 use crate::cluster::DATA_DIR;
@@ -24,7 +26,7 @@ pub(crate) fn check(
     acked: &str,
     given_up: &BTreeSet<BrokerId>,
 ) -> Result<(), String> {
-    // The page cache counts: the journal may have the only synced copy.
+    // Unsynced writes count too, because they survive a crash of the process.
     let has_it = |disk: &TracedDisk| {
         disk.look_at_durable(|image| holds(image, group, acked))
             || holds(&disk.image(), group, acked)
@@ -42,10 +44,24 @@ pub(crate) fn check(
 }
 
 fn holds(image: &Image, group: &str, value: &str) -> bool {
-    let dir = Path::new(DATA_DIR).join(group);
+    let (data, dir) = (Path::new(DATA_DIR), Path::new(DATA_DIR).join(group));
     let logs = image.names(&dir).rev().filter(|file| file.ends_with(".log"));
-    let mut logs = logs.filter_map(|file| image.bytes(&dir.join(file)));
-    logs.any(|bytes| memmem::find(bytes, value.as_bytes()).is_some())
+    let has_value = |bytes: &[u8]| memmem::find(bytes, value.as_bytes()).is_some();
+    if logs.filter_map(|file| image.bytes(&dir.join(file))).any(has_value) {
+        return true;
+    }
+    // A journal file also has old data, of truncated and deleted logs, which the raw bytes don't show.
+    let mut journals = image.names(data).filter(|file| file.ends_with(".journal"));
+    journals.any(|file| image.bytes(&data.join(file)).is_some_and(has_value))
+        && late_entries(image, &dir).is_some_and(|late| late.iter().any(|bytes| has_value(bytes)))
+}
+
+/// The writes that a replay of the journal would make to the active segment in `dir`.
+fn late_entries(image: &Image, dir: &Path) -> Option<Vec<Bytes>> {
+    let disk = SimDisk::of(image.clone());
+    let active = image.names(dir).rfind(|file| file.ends_with(".log"))?;
+    let segment = dump::segment(&disk, &dir.join(active)).ok()?;
+    Some(segment.with_journal(&disk, Path::new(DATA_DIR)).ok()?.journaled().cloned().collect())
 }
 
 #[cfg(test)]

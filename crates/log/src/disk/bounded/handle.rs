@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use tidelog_types::sync::MutexExt;
 
 use super::table::{HandleId, Table};
-use crate::disk::{Disk, File, Open, Source};
+use crate::disk::{Disk, File, Open, Route, Source};
 
 /// How many open files are examined when one must be closed to free a descriptor. The search looks
 /// for a file that is synced and was not used recently. If it finds none, it closes any file that
@@ -221,6 +221,14 @@ impl File for BoundedFile {
         self.write(|file| file.write_at(slices, position))
     }
 
+    fn write_blocks(&self, blocks: &[u8], position: u64, route: Route) -> io::Result<()> {
+        self.write(|file| file.write_blocks(blocks, position, route))
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.write(|file| file.allocate(range))
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.sync(|file| file.sync_data())
     }
@@ -239,14 +247,6 @@ impl File for BoundedFile {
 
     fn links(&self) -> io::Result<u64> {
         self.handle.file(&self.pool)?.links()
-    }
-
-    fn uncache(&self, range: Range<u64>) {
-        // Dropping cached pages is only a hint to the kernel, so don't reopen a closed file for it.
-        let file = self.handle.state.locked().file.clone();
-        if let Some(file) = file {
-            file.uncache(range);
-        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tidelog_log::flusher::InlineFlusher;
-use tidelog_log::sim::{CrashPlan, SimDisk, Timeline};
+use tidelog_log::sim::{CrashPlan, Image, SimDisk, Timeline};
 use tidelog_log::{Checkpoint, Kind, Log, OpenError, Vote};
 use tidelog_types::batch;
 use tidelog_types::{LogIndex, LogPosition, Offset};
@@ -155,6 +155,17 @@ pub(super) fn check(disk: &SimDisk, expected: &Expected) -> Result<(), String> {
         return Err("what was recovered is lost in the next power cut".into());
     }
     Ok(())
+}
+
+/// Like [`check`], but the log may also report corruption or a torn tail, which its replicas then
+/// repair. Returns whether it did.
+pub(super) fn check_garbled(image: &Image, expected: &Expected) -> Result<bool, String> {
+    let node = Node::start(&SimDisk::of(image.clone()));
+    let is_corrupt = matches!(node.try_open(), Err(OpenError::Corrupt { .. }));
+    if is_corrupt || Log::has_torn_marker(&node.env, group()).unwrap() {
+        return Ok(true);
+    }
+    check(&SimDisk::of(image.clone()), expected).map(|()| false)
 }
 
 pub(super) fn check_entries(log: &Log, seen: &[Seen], expected: &Expected) -> Result<(), String> {

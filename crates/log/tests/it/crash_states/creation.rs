@@ -57,7 +57,7 @@ fn violation(skipped: Option<Skipped>) -> Option<String> {
     let ops = sim.recorded();
     for (n, op) in ops.iter().enumerate() {
         timeline.step(op);
-        for plan in plans(timeline.unsynced(), n as u64) {
+        for plan in plans(&timeline, n as u64) {
             let node = Node::start(&SimDisk::of(timeline.crash(plan)));
             let whole = |group| match node.env.votes.get(group) {
                 None if n + 1 == ops.len() => Err(format!("{group} was created, and is gone")),
@@ -113,7 +113,8 @@ fn a_full_disk_fails_all_creations_which_finish_later() {
 
 #[test]
 fn nothing_stays_of_a_first_entry_that_finds_no_space() {
-    for (action, after) in [(Action::Write, 0), (Action::Write, 1), (Action::Sync, 0)] {
+    // The second write only preallocates, which is optional.
+    for (action, after) in [(Action::Write, 0), (Action::Write, 2), (Action::Sync, 0)] {
         let disk = SimDisk::new();
         let node = Node::start(&disk);
         disk.fail_with_enospc(Fault { action, path: "0.log".into(), after, times: 1 });

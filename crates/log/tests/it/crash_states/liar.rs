@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tidelog_log::disk::{Disk, File, Open};
+use tidelog_log::disk::{Disk, File, Open, Route};
 use tidelog_log::sim::SimDisk;
 
 use crate::support::data;
@@ -122,6 +122,14 @@ impl File for LyingFile {
         self.file.write_at(slices, position)
     }
 
+    fn write_blocks(&self, blocks: &[u8], position: u64, route: Route) -> io::Result<()> {
+        self.file.write_blocks(blocks, position, route)
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.file.allocate(range)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         let skips = self.skips_data && self.armed.load(Ordering::Relaxed);
         if skips { Ok(()) } else { self.file.sync_data() }
@@ -143,9 +151,5 @@ impl File for LyingFile {
 
     fn links(&self) -> io::Result<u64> {
         self.file.links()
-    }
-
-    fn uncache(&self, range: Range<u64>) {
-        self.file.uncache(range);
     }
 }

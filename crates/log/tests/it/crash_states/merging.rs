@@ -51,7 +51,7 @@ fn enumerate(
 ) -> Result<(), String> {
     for (n, op) in ops.iter().enumerate() {
         timeline.step(op);
-        for plan in plans(timeline.unsynced(), n as u64) {
+        for plan in plans(&timeline, n as u64) {
             let image = timeline.crash(plan);
             if seen.insert(image.fingerprint()) {
                 check(&SimDisk::of(image), allowed)

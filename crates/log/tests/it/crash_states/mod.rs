@@ -14,18 +14,26 @@ mod script;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use check::{Event, Expected, check, check_kill};
+use check::{Event, Expected, check, check_garbled, check_kill};
 use liar::{Skipped, SkippingDisk};
-use script::{run, run_journaled, run_random, run_recycling, run_reusing_journal};
+use script::{
+    run, run_journaled, run_random, run_recycling, run_reusing_journal, run_storing_late,
+};
 use tidelog_log::sim::{CrashPlan, Image, Op, SimDisk, Timeline};
 
-/// The ways in which a power loss can affect these unsynced operations.
-fn plans(unsynced: &[Op], seed: u64) -> Vec<CrashPlan> {
+/// The ways in which a power loss can affect the unsynced operations.
+fn plans(timeline: &Timeline, seed: u64) -> Vec<CrashPlan> {
+    let unsynced = timeline.unsynced();
     let mut plans = vec![CrashPlan::LoseAll, CrashPlan::KeepAll];
     plans.extend((0..unsynced.len()).flat_map(|n| [CrashPlan::LoseOne(n), CrashPlan::KeepOne(n)]));
     if let Some((nth, Op::Write { bytes, .. })) = unsynced.iter().enumerate().next_back() {
         let len = bytes.len();
-        let truncations = (1..len).step_by(if len < 300 { 1 } else { 23 });
+        // A write of blocks starts with bytes that the file has already, and ends with padding.
+        let torn = |keep| timeline.crash(CrashPlan::Tear { nth, keep }).fingerprint();
+        let (keeps, untouched) = (Vec::from_iter(1..len.min(4096)), torn(0));
+        let start = keeps.partition_point(|keep| torn(*keep) == untouched) + 1;
+        let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| len.min(last + 9));
+        let truncations = (start..end).step_by(if end < start + 300 { 1 } else { 23 });
         let sectors = (512..len).step_by(512);
         plans.extend(
             truncations
@@ -67,7 +75,7 @@ fn enumerate(ops: &[Op], events: &[Event]) -> Found {
             era = event + 1;
             expected.step(&events[*event as usize]);
         }
-        for plan in plans(timeline.unsynced(), n as u64) {
+        for plan in plans(&timeline, n as u64) {
             let image = timeline.crash(plan);
             let fingerprint = image.fingerprint();
             if !checked.insert((fingerprint, era)) {
@@ -172,6 +180,47 @@ fn every_crash_state_of_a_reused_journal_file_recovers() {
             run_reusing_journal(|disk, armed| Arc::new(SkippingDisk { disk, armed, skipped }));
         assert!(enumerate(&ops, &events).violation.is_some(), "{skipped:?} was not missed");
     }
+}
+
+#[test]
+fn every_crash_state_with_late_entries_recovers() {
+    let (ops, events) = run_storing_late(|disk, _| Arc::new(disk));
+    let found = enumerate(&ops, &events);
+    println!("figure crash states: {}", found.states);
+    println!("figure operations that crashes came between: {}", found.operations);
+    assert_eq!(found.violation, None);
+
+    for skipped in [Skipped::Journal, Skipped::Entries] {
+        let (ops, events) =
+            run_storing_late(|disk, armed| Arc::new(SkippingDisk { disk, armed, skipped }));
+        assert!(enumerate(&ops, &events).violation.is_some(), "{skipped:?} was not missed");
+    }
+}
+
+/// A write repeats the acked entries of a partial block, so a device that garbles a sector destroys them.
+#[test]
+fn a_garbled_block_loses_no_entry_unnoticed() {
+    let mut noticed = 0;
+    let plain = |disk, _| Arc::new(disk) as _;
+    for (ops, events) in [run(plain), run_journaled(plain), run_storing_late(plain)] {
+        let (mut timeline, mut expected) = (Timeline::default(), Expected::default());
+        for (n, op) in ops.iter().enumerate() {
+            timeline.step(op);
+            match op {
+                Op::Note(event) => expected.step(&events[*event as usize]),
+                Op::Write { bytes, .. } if bytes.len().is_multiple_of(4096) => {
+                    let plan = CrashPlan::Garble { nth: timeline.unsynced().len() - 1 };
+                    let image = timeline.crash(plan);
+                    match check_garbled(&image, &expected) {
+                        Ok(is_noticed) => noticed += u32::from(is_noticed),
+                        Err(reason) => panic!("{}", explain(n, op, plan, &reason, &image)),
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+    assert!(noticed > 20, "only {noticed} writes were garbled");
 }
 
 fn count(ops: &[Op], of: impl Fn(&Op) -> bool) -> usize {

@@ -333,6 +333,37 @@ pub(super) fn run_reusing_journal(
     (script.disk.recorded(), events)
 }
 
+/// A script in which late entries are stored without a sync, in writes that repeat a partial block.
+pub(super) fn run_storing_late(
+    wrap: impl FnOnce(SimDisk, Arc<AtomicBool>) -> Arc<dyn Disk>,
+) -> (Vec<Op>, Vec<Event>) {
+    let mut script = Script::new(wrap);
+    // Entries are stored once they take half of the cache.
+    script.node = script.node.cache_bytes(5000);
+    script.create();
+    script.age_recycled(16);
+    script.append(&[8000, 8000, 100]); // rolls
+    script.checkpoints();
+    script.purge(1000);
+    script.append(&[700]); // rolls into a recycled file
+    script.use_journal(true);
+    script.append(&[600]);
+    script.append(&[1500]); // stores both, within the first block
+    script.tick();
+    script.append(&[2400]); // stores it across a block's end
+    script.append(&[100]);
+    script.drain_journal();
+    script.append(&[100]);
+    script.use_journal(false);
+    script.append(&[100]); // stores the late entry first
+    script.use_journal(true);
+    script.append(&[100]);
+    script.append(&[5000]); // stores the late entry, and rolls
+
+    let events = script.events.lock().expect("events").clone();
+    (script.disk.recorded(), events)
+}
+
 /// A random script, generated from `seed`.
 pub(super) fn run_random(seed: u64) -> (Vec<Op>, Vec<Event>) {
     let mut rng = Rng(seed);

@@ -23,7 +23,7 @@ pub(super) fn rows() -> Vec<Row> {
         .reported(Limit::PartitionSize),
         row(
             "entries that wait for a slow disk",
-            size(tidelog_log::cache::UNFLUSHED_BYTES_MAX as usize),
+            size(tidelog_log::cache::UNSTORED_BYTES_MAX as usize),
             "`RESOURCE_EXHAUSTED` with a retry delay",
         )
         .reported(Limit::WriteQueue),
