@@ -172,7 +172,7 @@ async fn corruption_that_a_reader_finds_is_repaired_immediately() {
 async fn a_replica_with_a_corrupt_active_segment_is_quarantined_and_repaired() {
     let (mut cluster, count) = written().await;
     let term = |cluster: &Cluster, id| cluster.partition(id).leadership().borrow().term;
-    let (mut ids, leader) = (cluster.ids(), cluster.leader().await);
+    let (mut ids, leader) = (Vec::from_iter(cluster.ids()), cluster.leader().await);
     ids.sort_by_key(|id| *id == leader);
     for id in ids {
         let (file, before) = (segments(&cluster, id).pop().unwrap(), term(&cluster, id));
