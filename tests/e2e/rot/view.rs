@@ -77,6 +77,7 @@ async fn described(stage: &Stage) -> Vec<v1::TopicDescription> {
         for partition in &mut topic.partitions {
             (partition.leader, partition.alive_replicas) = (None, Vec::new());
             partition.out_of_sync_replicas.clear();
+            (partition.under_replicated, partition.last_leader) = (None, None);
         }
         topic
     };
