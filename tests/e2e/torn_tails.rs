@@ -78,7 +78,9 @@ async fn a_damaged_journal_frame_stalls_only_its_partition_and_health_says_so() 
             let names_partition = text
                 .lines()
                 .any(|line| line.split_whitespace().eq(["offline", &format!("{TOPIC}/0")]));
-            text.starts_with("unavailable") && text.contains(&expected) && names_partition
+            // If `votes.log` has recorded the write as synced, its loss counts as corruption instead.
+            let names_cause = text.contains(&expected) || text.contains("out of service");
+            text.starts_with("unavailable") && names_cause && names_partition
         })
         .await;
     }
