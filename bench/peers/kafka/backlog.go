@@ -18,6 +18,8 @@ type Backlog struct {
 	options Options
 	topic   *Topic
 	ends    kadm.ListedOffsets
+	// Where the records end that displace a cold backlog, or else the backlog itself.
+	filledTo kadm.ListedOffsets
 }
 
 // writeBacklog creates the topic, and writes as many records as the options ask for, which may be
@@ -37,10 +39,14 @@ func writeBacklog(o Options) (*Backlog, error) {
 		return nil, err
 	}
 	ends, err := topic.listEnds()
-	if err == nil && o.coldDir != "" {
-		err = errors.Join(producer.write(displacingBytes/o.size), uncache(o.coldDir))
+	if err != nil || o.coldDir == "" {
+		return &Backlog{o, topic, ends, ends}, err
 	}
-	return &Backlog{o, topic, ends}, err
+	if err := errors.Join(producer.write(displacingBytes/o.size), uncache(o.coldDir)); err != nil {
+		return nil, err
+	}
+	filledTo, err := topic.listEnds()
+	return &Backlog{o, topic, ends, filledTo}, err
 }
 
 // write sends the given number of records, and waits for their acks.
@@ -65,14 +71,10 @@ func (b *Backlog) read() error {
 	return readShare(alone, 0, b.ends[alone.topic], func(kgo.FetchTopicPartition) {})
 }
 
-// skip makes a new group start at the end of the topic.
+// skip makes a new group start with the first records of the load.
 func (b *Backlog) skip(group string) error {
-	ends, err := b.topic.listEnds()
-	if err != nil {
-		return err
-	}
 	return retry("commit the offsets of "+group, func(ctx context.Context) error {
-		return b.topic.admin.CommitAllOffsets(ctx, group, ends.Offsets())
+		return b.topic.admin.CommitAllOffsets(ctx, group, b.filledTo.Offsets())
 	})
 }
 
